@@ -28,7 +28,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         ],
     ),
     // Only the binary may depend on `kafka-tools` and `load`, so that cargo compiles them in parallel with the broker.
-    (TOOLS, &[&["cli-support"], &["cli"], &["kafka-tools", "load", "console", "devcluster"]]),
+    (TOOLS, &[&["cli-support"], &["admin"], &["cli"], &["kafka-tools", "load", "console", "devcluster"]]),
     ("binary", &[&["server"]]),
     (
         "development",
@@ -94,6 +94,7 @@ const RESTRICTED: &[(&str, &[&str], &str)] = &[
             "telemetry",
             "broker",
             "cli-support",
+            "admin",
             "load",
             "kafka-tools",
             "cli",
@@ -116,6 +117,7 @@ const RESTRICTED: &[(&str, &[&str], &str)] = &[
             "telemetry",
             "broker",
             "cli-support",
+            "admin",
             "kafka-tools",
             "cli",
             "console",

@@ -25,6 +25,11 @@ pub fn parse_duration(text: &str) -> Option<u64> {
     Some(total)
 }
 
+/// Parses a duration that is a whole multiple of `unit` milliseconds, and returns that multiple.
+pub fn parse_duration_in(text: &str, unit: u64) -> Option<u64> {
+    parse_duration(text).filter(|millis| millis % unit == 0).map(|millis| millis / unit)
+}
+
 /// Parses a size with a unit to bytes: `10MB` is 10,000,000 and `10MiB` is 10,485,760.
 pub fn parse_size(text: &str) -> Option<u64> {
     let terms = split_terms(text)?;

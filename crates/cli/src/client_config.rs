@@ -13,14 +13,15 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 
+use ottla_admin::Failure;
 use ottla_cli_support::{SystemLookup, read_properties};
 use ottla_config::properties::{self, Property};
-
-use crate::args::{ConnectionArgs, Origin};
-use crate::exit::{Failure, format_with_causes};
-use crate::terminal::Terminal;
+use ottla_types::format_with_causes;
 pub(crate) use overrides::override_with;
 use profiles::Profiles;
+
+use crate::args::{ConnectionArgs, Origin};
+use crate::terminal::Terminal;
 
 /// Client configs by key.
 pub(crate) type Properties = BTreeMap<String, String>;

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use ottla_admin::Failure;
 use ottla_cli_support::{METADATA_MAX_AGE, report_waits, startup_timeout};
 use ottla_client::{Admin, Client, ClientOptions, HostPort, ProducerOptions, Settings};
 
 use crate::args::{ConnectionArgs, Origin};
-use crate::exit::Failure;
 
 /// Creates an admin client for the brokers in `args`.
 pub(crate) fn create_admin(args: &ConnectionArgs) -> Result<Admin, Failure> {

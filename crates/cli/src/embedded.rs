@@ -3,19 +3,17 @@
 //! The words come from a browser. Only the commands and options in [`ALLOWED`] are accepted, and none of them reads a
 //! file, starts a program or selects other credentials.
 
-use std::sync::{Arc, Mutex, PoisonError};
-
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser};
+use ottla_admin::{Exit, Failure};
 use ottla_client::Admin;
 use ottla_types::{LocalBoxFuture, Secret};
-use serde::Serialize;
 
 use crate::args::ConnectionArgs;
+use crate::capture::{SharedOutput, capture};
 use crate::commands::{
     acl, broker, cluster, config, group, partition, quorum, quota, tier, topic, txn, user,
 };
-use crate::exit::{Exit, Failure};
 use crate::terminal::Terminal;
 
 /// Whether a command changes the cluster, unless it has `--dry-run`.
@@ -119,33 +117,6 @@ pub struct EmbeddedCommand {
     changes_cluster: bool,
 }
 
-/// What a command has written so far.
-#[derive(Debug, Default, Serialize)]
-pub struct CommandOutput {
-    /// The result, as with `--json`.
-    pub result: serde_json::Value,
-    /// Status messages.
-    pub messages: Vec<String>,
-    /// Warnings.
-    pub warnings: Vec<String>,
-    /// Failures; a command on several resources can have several, and a result too.
-    pub errors: Vec<Failure>,
-    /// The progress of a long command: the completed steps, the total, and a description.
-    pub progress: Option<(usize, usize, String)>,
-}
-
-/// The output of a running command. Clones share it.
-#[derive(Clone, Debug, Default)]
-pub struct SharedOutput(Arc<Mutex<CommandOutput>>);
-
-/// The most messages, warnings or errors that are kept; a command can write one per partition.
-const LINES_MAX: usize = 100;
-
-tokio::task_local! {
-    /// Replaces the standard streams while an embedded command runs.
-    static STREAMS: (SharedOutput, Option<Secret>);
-}
-
 impl EmbeddedCommand {
     /// Parses the words after `ottla`.
     ///
@@ -238,7 +209,7 @@ impl EmbeddedCommand {
                 })
             };
 
-            STREAMS.scope((output, password), run).await
+            capture(output, password, run).await
         })
     }
 }
@@ -248,32 +219,6 @@ fn usage_failure(error: clap::Error) -> Failure {
     let text = error.to_string();
     let message = text.split("\n\n").next().unwrap_or_default();
     Failure::usage(message.trim_start_matches("error: "))
-}
-
-impl SharedOutput {
-    /// Reads or changes the output.
-    pub fn with<T>(&self, access: impl FnOnce(&mut CommandOutput) -> T) -> T {
-        access(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-}
-
-/// Writes to the output of the embedded command that this task runs.
-pub(crate) fn write_output(write: impl FnOnce(&mut CommandOutput)) {
-    STREAMS.with(|(output, _)| output.with(write));
-}
-
-/// Appends a line, or replaces the last one with `overflow` once there are too many.
-pub(crate) fn push_bounded<T>(lines: &mut Vec<T>, line: T, overflow: impl FnOnce(&str) -> T) {
-    match lines.len().cmp(&LINES_MAX) {
-        std::cmp::Ordering::Less => lines.push(line),
-        std::cmp::Ordering::Equal => lines.push(overflow("and more, which are not shown")),
-        std::cmp::Ordering::Greater => {}
-    }
-}
-
-/// The password of the embedded command that this task runs.
-pub(crate) fn password() -> Option<Secret> {
-    STREAMS.with(|(_, password)| password.clone())
 }
 
 #[cfg(test)]

@@ -4,9 +4,8 @@
 //! `%K` and `%V` key and value length in bytes (-1 for null), `%%` a percent sign; `\n`, `\r`, `\t`, `\\` and `\xHH` as
 //! in C.
 
+use ottla_admin::Failure;
 use ottla_client::ConsumedRecord;
-
-use crate::exit::Failure;
 
 /// A parsed format.
 #[derive(Clone, Debug, PartialEq, Eq)]

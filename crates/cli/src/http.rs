@@ -12,13 +12,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use clap::Args;
+use ottla_admin::{Exit, Failure};
 use ottla_cli_support::MAX_STARTUP_TIME;
 use ottla_client::HostPort;
 use ottla_net::{HttpConnection, TlsStream};
 use ottla_tls::{ClientTls, StoreType, TlsSettings};
+use ottla_types::format_with_causes;
 use tokio::net::TcpStream;
-
-use crate::exit::{Exit, Failure, format_with_causes};
 
 /// The address of a node's HTTP listener and the credentials for it.
 #[derive(Debug, Args)]

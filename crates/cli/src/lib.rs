@@ -14,44 +14,45 @@
 #![doc = include_str!("../README.md")]
 
 mod args;
+mod capture;
+mod cli;
 mod client_config;
 mod commands;
 mod connect;
-mod diagnosis;
 mod embedded;
 mod escape;
-mod exit;
 mod format;
 mod http;
 mod output;
 mod run;
-mod settings;
 mod spellings;
-mod suggest;
 mod table;
 mod terminal;
 mod units;
 mod unused_options;
 
 pub use args::{
-    Cli, Color, ConnectionArgs, DevArgs, DevFormat, LogFormat, OutputFormat, ServerArgs,
-    StorageCommand, StorageFormatArgs, StorageInfoArgs,
+    ConnectionArgs, DevArgs, DevFormat, LogFormat, ServerArgs, StorageCommand, StorageFormatArgs,
+    StorageInfoArgs,
 };
+pub use capture::{CommandOutput, SharedOutput};
+pub use cli::Cli;
 pub use commands::console::{ConsoleArgs, ConsoleClient};
 pub use commands::consume::output::record_to_json;
-pub use commands::doctor::describe_port_owner;
 pub use commands::link_tools::{LinkArgs, link_tools};
 pub use commands::load::{LoadCommand, LoadRunArgs, PerfToolArgs};
 pub use commands::produce::record::parse_json_record;
 pub use commands::quorum::{QuorumRecoverArgs, QuorumRepairArgs};
-pub use commands::storage::joining_node_hint;
-pub use commands::topic::require_topic;
 pub use connect::build_client_options;
-pub use embedded::{CommandOutput, EmbeddedCommand, SharedOutput};
-pub use exit::{Exit, Failure, format_with_causes};
+pub use embedded::EmbeddedCommand;
+pub use ottla_admin::doctor::describe_port_owner;
+pub use ottla_admin::settings::{
+    StartupCheck, cluster_id_from_env, joining_node_hint, read_settings,
+};
+pub use ottla_admin::{Exit, Failure};
 pub use ottla_cli_support::{SystemLookup, apply_java_trust_store, read_secrets, write_stderr};
-pub use output::{Render, TableRow, Text};
-pub use run::{BinaryCommand, StartupCheck, run};
-pub use settings::{cluster_id_from_env, read_settings};
+pub use ottla_types::format_with_causes;
+pub use output::{OutputFormat, Render, TableRow, Text};
+pub use run::{BinaryCommand, run};
 pub use table::Table;
-pub use terminal::Terminal;
+pub use terminal::{Color, Terminal};

@@ -3,12 +3,24 @@
 //! JSON and YAML are the serialised value, so its field names are a public interface: fields may be added, but not
 //! removed or renamed.
 
+use clap::ValueEnum;
+use ottla_admin::{Exit, Failure};
 use serde::Serialize;
 
-use crate::args::OutputFormat;
 use crate::escape::{escape_controls, escape_json};
-use crate::exit::{Exit, Failure};
 use crate::table::Table;
+
+/// Output format.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub enum OutputFormat {
+    /// Human-readable text
+    #[default]
+    Text,
+    /// JSON
+    Json,
+    /// YAML
+    Yaml,
+}
 
 /// A result with both a human-readable and a machine-readable form.
 pub trait Render: Serialize {
@@ -110,35 +122,10 @@ pub(crate) fn format_or_dash<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
-/// Formats a byte count for humans: `17 B`, `3.2 KiB`, `1.0 GiB`.
-pub(crate) fn format_bytes(count: u64) -> String {
-    const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
-    if count < 1024 {
-        return format!("{count} B");
-    }
-    let mut tenths = u128::from(count) * 10 / 1024;
-    let mut units = UNITS.iter();
-    let mut unit = units.next();
-    while tenths >= 10_240
-        && let Some(next) = units.next()
-    {
-        tenths /= 1024;
-        unit = Some(next);
-    }
-    format!("{}.{} {}", tenths / 10, tenths % 10, unit.unwrap_or(&""))
-}
-
-/// Quotes `text`, if necessary, so that a shell treats it as one word.
-pub(crate) fn shell_quote(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-:@%+=,/".contains(c);
-    if !text.is_empty() && text.chars().all(is_plain) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
-}
-
 #[cfg(test)]
 mod tests {
+    use ottla_admin::text::format_bytes;
+
     use super::*;
 
     #[derive(Serialize)]
@@ -189,24 +176,6 @@ mod tests {
         {
             let output = render(&sample, format, false).unwrap();
             assert_eq!(output.matches(char::is_control).count(), lines, "{output}");
-        }
-    }
-
-    #[test]
-    fn byte_counts_use_binary_units() {
-        let formatted = [0, 1023, 1024, 1_048_575, 1 << 20, 3 << 30, u64::MAX].map(format_bytes);
-        assert_eq!(
-            formatted,
-            ["0 B", "1023 B", "1.0 KiB", "1023.9 KiB", "1.0 MiB", "3.0 GiB", "16383.9 PiB"]
-        );
-    }
-
-    #[test]
-    fn shell_metacharacters_are_quoted() {
-        for (text, expected) in
-            [("a.b-c", "a.b-c"), ("*", "'*'"), ("it's", r"'it'\''s'"), ("", "''")]
-        {
-            assert_eq!(shell_quote(text), expected);
         }
     }
 }

@@ -5,13 +5,15 @@ use std::ffi::OsString;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
+use ottla_admin::settings::StartupCheck;
+use ottla_admin::{Exit, Failure};
 use ottla_types::LocalBoxFuture;
 
-use crate::args::StorageInfoArgs;
 use crate::args::{
-    Cli, Command, ConnectionArgs, DevArgs, Origin, Origins, OutputFormat, ServerArgs,
-    StorageCommand, StorageFormatArgs,
+    ConnectionArgs, DevArgs, Origin, Origins, ServerArgs, StorageCommand, StorageFormatArgs,
+    StorageInfoArgs,
 };
+use crate::cli::{Cli, Command};
 use crate::client_config::brokers;
 use crate::commands;
 use crate::commands::config::ConfigCommand;
@@ -22,8 +24,8 @@ use crate::commands::load::LoadCommand;
 use crate::commands::migrate::MigrateCommand;
 use crate::commands::quorum::{QuorumCommand, QuorumRecoverArgs, QuorumRepairArgs};
 use crate::commands::quota::QuotaCommand;
-use crate::exit::{Exit, Failure};
 use crate::http::HttpArgs;
+use crate::output::OutputFormat;
 use crate::spellings::add_equivalents;
 use crate::terminal::Terminal;
 
@@ -49,10 +51,6 @@ pub enum BinaryCommand {
     /// Create links that are named after Kafka's tools.
     LinkTools(LinkArgs),
 }
-
-/// Checks a node's security setup and directories with the server's startup code, which this crate does not link.
-/// Returns notices, or the failure that a start would report.
-pub type StartupCheck = fn(&ottla_config::Loaded) -> Result<Vec<String>, Failure>;
 
 impl Cli {
     /// Parses a command line, program name first. The default command is `server`: `ottla a.properties --override k=v`
@@ -326,7 +324,9 @@ async fn dispatch(
         Some(Command::Log(command)) => commands::log::run(command, terminal),
         Some(Command::Metadata(command)) => commands::metadata::run(command, terminal),
         Some(Command::Storage(command)) => commands::storage::run(&command, terminal),
-        Some(Command::Generate(command)) => commands::generate::run(&command, terminal),
+        Some(Command::Generate(command)) => {
+            commands::generate::run(&command, Cli::command, terminal)
+        }
         Some(Command::Version) => commands::version::run(terminal),
         Some(Command::Completion { shell }) => {
             // The generator panics if a write fails.

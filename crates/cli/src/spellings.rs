@@ -8,7 +8,7 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ContextValue};
 use clap::{Command, ValueEnum as _};
 
-use crate::args::OutputFormat;
+use crate::output::OutputFormat;
 
 /// The command, the spellings that it lacks, and their equivalent. `*` is any command.
 const EQUIVALENTS: &[(&str, &str, &str)] = &[
@@ -258,7 +258,7 @@ mod tests {
     use clap::CommandFactory as _;
 
     use super::*;
-    use crate::args::Cli;
+    use crate::cli::Cli;
 
     fn parse(line: &str) -> Result<Cli, String> {
         let words = ["ottla"].into_iter().chain(line.split_whitespace());

@@ -2,14 +2,26 @@
 
 use std::io::{self, BufRead, IsTerminal, Write};
 
+use clap::ValueEnum;
 use indicatif::{ProgressBar, ProgressStyle};
+use ottla_admin::{Exit, Failure, Progress, Reporter, Task};
 use ottla_cli_support::write_stderr;
 
-use crate::args::{Color, OutputFormat};
-use crate::embedded::{push_bounded, write_output};
+use crate::capture::{push_bounded, write_output};
 use crate::escape::{escape_controls, escape_lines};
-use crate::exit::{Exit, Failure};
-use crate::output::{Render, render};
+use crate::output::{OutputFormat, Render, render};
+
+/// When to use colour.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub enum Color {
+    /// Use colour on a terminal; honours NO_COLOR, CLICOLOR_FORCE and TERM
+    #[default]
+    Auto,
+    /// Always
+    Always,
+    /// Never
+    Never,
+}
 
 /// Standard output and standard error, with the output options.
 #[derive(Clone, Copy, Debug)]
@@ -215,6 +227,45 @@ impl Terminal {
 
     fn paint(&self, style: &str, text: &str) -> String {
         if self.color { format!("\x1b[{style}m{text}\x1b[0m") } else { text.to_owned() }
+    }
+}
+
+impl Reporter for Terminal {
+    fn info(&self, message: &str) {
+        Self::info(self, message);
+    }
+
+    fn warn(&self, message: &str) {
+        Self::warn(self, message);
+    }
+
+    fn start(&self, task: Task, total: u64) -> Box<dyn Progress> {
+        let with_template = |template| self.progress_bar(total, template);
+
+        Box::new(Bar(match task {
+            Task::ReadBytes => self.byte_progress_bar(total),
+            Task::ReadLogs => with_template("{bar:30} {pos}/{len} partitions"),
+            Task::ReadManifests => {
+                with_template("reading manifests {wide_bar} {pos}/{len} partitions")
+            }
+            Task::Import => with_template("importing {wide_bar} {pos}/{len} partitions"),
+        }))
+    }
+}
+
+struct Bar(ProgressBar);
+
+impl Progress for Bar {
+    fn advance(&self, units: u64) {
+        self.0.inc(units);
+    }
+
+    fn set(&self, units: u64) {
+        self.0.set_position(units);
+    }
+
+    fn finish(&self) {
+        self.0.finish_and_clear();
     }
 }
 

@@ -6,11 +6,12 @@
 use std::ops::Range;
 
 use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime, Utc};
+use ottla_admin::config_units::expand_units;
+use ottla_admin::text::format_time;
 pub(crate) use ottla_cli_support::units::parse_duration;
-use ottla_cli_support::units::{HOUR_MS, MINUTE_MS, SECOND_MS, parse_size};
+use ottla_cli_support::units::{SECOND_MS, parse_duration_in, parse_size};
 use ottla_types::Timestamp;
 
-use crate::args::parse_key_value;
 use crate::terminal::Terminal;
 
 /// A point in time from an argument.
@@ -77,14 +78,6 @@ impl Time {
 /// The years 2001 to 2286 in seconds. As milliseconds, these numbers are all in early 1970.
 pub(crate) const EPOCH_SECONDS: Range<i64> = 1_000_000_000..10_000_000_000;
 
-/// Formats a timestamp as an RFC 3339 time in UTC.
-pub(crate) fn format_time(millis: i64) -> String {
-    DateTime::from_timestamp_millis(millis).map_or_else(
-        || "a time in the far future".to_owned(),
-        |time| time.to_rfc3339_opts(chrono::SecondsFormat::AutoSi, true),
-    )
-}
-
 /// Parses an ISO 8601 date, with an optional time of day and UTC offset.
 fn parse_date(text: &str) -> Option<i64> {
     // chrono also accepts years with fewer digits, which would read 01-02-24 as a day in the year 1.
@@ -102,11 +95,6 @@ fn parse_date(text: &str) -> Option<i64> {
 /// Parses `1700000000ms`. A short number such as `500ms` is a duration that lacks its minus sign.
 fn parse_explicit_millis(text: &str) -> Option<i64> {
     text.strip_suffix("ms")?.parse().ok().filter(|millis| EPOCH_SECONDS.start <= *millis)
-}
-
-/// Parses a duration that is a whole multiple of `unit` milliseconds, and returns that multiple.
-fn parse_duration_in(text: &str, unit: u64) -> Option<u64> {
-    parse_duration(text).filter(|millis| millis % unit == 0).map(|millis| millis / unit)
 }
 
 /// Parses an option in seconds, or a duration with units.
@@ -142,62 +130,21 @@ pub(crate) fn parse_bytes<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
         .ok_or_else(|| "expected bytes, or a size such as 500kB, 10MB or 1GiB".to_owned())
 }
 
+/// Parses a `key=value` config argument.
+pub(crate) fn parse_key_value(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((key, value)) if !key.trim().is_empty() => {
+            Ok((key.trim().to_owned(), value.to_owned()))
+        }
+        _ => Err("expected key=value".to_owned()),
+    }
+}
+
 /// Parses a `key=value` config argument, with [`expand_units`].
 pub(crate) fn parse_config(text: &str) -> Result<(String, String), String> {
     let (key, value) = parse_key_value(text)?;
     let value = expand_units(&key, &value);
     Ok((key, value))
-}
-
-/// The unit that a config key's name states.
-#[derive(Clone, Copy)]
-enum KeyUnit {
-    /// A duration, in multiples of this many milliseconds.
-    Duration(u64),
-    Bytes,
-    BytesPerSecond,
-}
-
-impl KeyUnit {
-    fn of(key: &str) -> Option<Self> {
-        let ends_with = |suffixes: &[&str]| suffixes.iter().any(|suffix| key.ends_with(suffix));
-        Some(match key.rsplit('.').next()? {
-            "ms" => Self::Duration(1),
-            "seconds" => Self::Duration(SECOND_MS),
-            "minutes" => Self::Duration(MINUTE_MS),
-            "hours" => Self::Duration(HOUR_MS),
-            _ if ends_with(&[".bytes", "buffer.size", "batch.size", "request.size", ".memory"]) => {
-                Self::Bytes
-            }
-            _ if ends_with(&["_byte_rate", ".throttled.rate", ".bytes.per.second"]) => {
-                Self::BytesPerSecond
-            }
-            _ => return None,
-        })
-    }
-}
-
-/// Converts a duration or size to a number in the unit that the key's name states. Any other value is unchanged, so
-/// that the broker or the client validates it.
-pub(crate) fn expand_units(key: &str, value: &str) -> String {
-    let text = value.trim();
-    let number = KeyUnit::of(key).and_then(|unit| match unit {
-        KeyUnit::Duration(millis) => parse_duration_in(text, millis),
-        KeyUnit::Bytes => parse_size(text),
-        KeyUnit::BytesPerSecond => parse_size(text.strip_suffix("/s").unwrap_or(text)),
-    });
-    number.map_or_else(|| value.to_owned(), |number| number.to_string())
-}
-
-/// Lists the units that [`expand_units`] accepts for a key, if it accepts any.
-pub(crate) fn describe_units(key: &str) -> Option<String> {
-    let units = match KeyUnit::of(key)? {
-        KeyUnit::Duration(_) => "ms, s, m, h, d and w in lower case, as in 7d",
-        KeyUnit::Bytes | KeyUnit::BytesPerSecond => {
-            "kB, MB, GB, TB, KiB, MiB, GiB and TiB, as in 10GB"
-        }
-    };
-    Some(format!("the units of {key} are {units}"))
 }
 
 #[cfg(test)]

@@ -3,9 +3,11 @@
 //! Most are only warnings, because scripts pass the same options to every command. Environment variables are not
 //! reported: they are meant for whichever commands use them.
 
-use crate::args::{Cli, Command, Origin, OutputFormat};
+use crate::args::Origin;
+use crate::cli::{Cli, Command};
 use crate::commands::load::LoadCommand;
 use crate::commands::profile::ProfileCommand;
+use crate::output::OutputFormat;
 
 impl Cli {
     /// Warns on stderr about each global option that has no effect on the command.

@@ -47,7 +47,7 @@ fn every_config_field_is_read_by_the_broker() {
     append_sources(&crates_dir().join("config/src/broker"), &mut config_sources);
     let broker_crates =
         ["node-context", "partitions", "coordinator-service", "metadata-service", "telemetry"];
-    for crate_name in broker_crates.into_iter().chain(["broker", "server", "cli"]) {
+    for crate_name in broker_crates.into_iter().chain(["broker", "server", "admin", "cli"]) {
         append_sources(&crates_dir().join(crate_name).join("src"), &mut consumer_sources);
     }
     let is_read = |name: &str| {

@@ -15,7 +15,7 @@ use axum::body::{Body, Bytes, HttpBody as _};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use ottla_cli::{Exit, Failure};
+use ottla_admin::{Exit, Failure};
 use ottla_client::ClientError;
 use ottla_config::ConsoleMode;
 use serde::de::DeserializeOwned;

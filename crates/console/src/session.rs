@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use ottla_cli::{Exit, Failure};
+use ottla_admin::{Exit, Failure};
 use ottla_client::{Admin, Client, ClientOptions, HostPort};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;

@@ -63,7 +63,8 @@ mod tests {
     use ottla_testkit::TempDir;
 
     use super::*;
-    use crate::args::{Cli, Origin};
+    use crate::args::Origin;
+    use crate::cli::Cli;
 
     #[test]
     fn only_hosts_without_a_port_are_completed() {

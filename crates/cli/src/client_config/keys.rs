@@ -1,13 +1,13 @@
 //! The client config keys that the commands support, and validation of a single entry.
 
+use ottla_admin::Failure;
+use ottla_admin::config_units::{describe_units, expand_units};
 use ottla_client::{ClientOptions, HostPort, Settings};
 
 use super::brokers::with_default_ports;
 use super::{Properties, librdkafka};
-use crate::args::parse_key_value;
-use crate::exit::Failure;
 use crate::spellings::equivalent_of_rpk_key;
-use crate::units::{describe_units, expand_units};
+use crate::units::parse_key_value;
 
 /// All supported keys, with both Java's and librdkafka's names.
 pub(crate) fn all() -> impl Iterator<Item = &'static str> {

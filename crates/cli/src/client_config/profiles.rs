@@ -5,12 +5,12 @@ use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
+use ottla_admin::suggest::with_suggestion;
+use ottla_admin::{Exit, Failure};
 use ottla_cli_support::read_properties;
 use ottla_config::properties;
 
 use super::Properties;
-use crate::exit::{Exit, Failure};
-use crate::suggest::with_suggestion;
 
 /// The directory that holds a user's profiles.
 pub(crate) struct Profiles {

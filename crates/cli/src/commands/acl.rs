@@ -3,15 +3,15 @@
 mod explain;
 
 use clap::{Args, Subcommand};
+use ottla_admin::acls::AclRow;
+use ottla_admin::{Exit, Failure};
 use ottla_auth::{
     Acl, AclFilter, CLUSTER_NAME, Operation, PatternFilter, PatternType, Permission, Principal,
     ResourceType, WILDCARD,
 };
-use serde::Serialize;
 
 use crate::args::ConnectionArgs;
 use crate::connect::create_admin;
-use crate::exit::{Exit, Failure};
 use crate::output::TableRow;
 use crate::terminal::Terminal;
 
@@ -128,32 +128,6 @@ impl AclArgs {
     }
 }
 
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct AclRow {
-    principal: String,
-    permission: &'static str,
-    operation: &'static str,
-    resource_type: &'static str,
-    pattern_type: &'static str,
-    resource: String,
-    host: String,
-}
-
-impl AclRow {
-    fn new(acl: &Acl) -> Self {
-        Self {
-            principal: acl.principal.to_string(),
-            permission: acl.permission.name(),
-            operation: acl.operation.name(),
-            resource_type: acl.resource_type.name(),
-            pattern_type: acl.pattern_type.name(),
-            resource: acl.resource_name.clone(),
-            host: acl.host.clone(),
-        }
-    }
-}
-
 impl TableRow for AclRow {
     const HEADER: &'static [&'static str] =
         &["principal", "permission", "operation", "resource", "name", "pattern", "host"];
@@ -176,51 +150,73 @@ pub(crate) async fn run(
 ) -> Result<Exit, Failure> {
     match command {
         AclCommand::List { resource, principal } => {
-            let resource = resource.resource();
-            let filter = AclFilter {
-                resource_type: resource.map(|(kind, _)| kind),
-                resource_name: resource.map(|(_, name)| name.to_owned()),
-                pattern: PatternFilter::Match,
-                principal,
-                ..AclFilter::default()
-            };
-            let mut acls = create_admin(connection)?.describe_acls(&filter).await?;
-            acls.sort();
-            terminal.print_rows(acls.iter().map(AclRow::new).collect::<Vec<_>>(), "No ACLs.")?;
+            list(&resource, principal, connection, terminal).await?
         }
-        AclCommand::Grant(args) => {
-            let acls = args.acls()?;
-            let created = create_admin(connection)?.create_acls(&acls).await?;
-
-            for (acl, result) in acls.iter().zip(created) {
-                result?;
-                terminal.info(format!("ACL added: {}", describe(acl)));
-            }
-        }
-        AclCommand::Revoke(args) => {
-            let acls = args.acls()?;
-            let filters: Vec<AclFilter> = acls.iter().map(exact_filter).collect();
-            let deleted = create_admin(connection)?.delete_acls(&filters).await?;
-            let deleted = deleted.into_iter().collect::<Result<Vec<_>, _>>()?;
-            for acl in deleted.iter().flatten() {
-                terminal.info(format!("ACL removed: {}", describe(acl)));
-            }
-
-            if let Some((acl, _)) =
-                acls.iter().zip(&deleted).find(|(_, removed)| removed.is_empty())
-            {
-                let operation = acl.operation.name().to_lowercase();
-                let message = format!(
-                    "no matching ACL for principal {} and operation {operation}",
-                    acl.principal
-                );
-                let hint = "Run `ottla acl list` to see the existing ACLs.";
-                return Err(Failure::new(Exit::NotFound, message).with_hint(hint));
-            }
-        }
+        AclCommand::Grant(args) => grant(&args, connection, terminal).await?,
+        AclCommand::Revoke(args) => revoke(&args, connection, terminal).await?,
         AclCommand::Explain(args) => explain::run(&args, connection, terminal).await?,
     }
     Ok(Exit::Ok)
+}
+
+async fn list(
+    resource: &ResourceArgs,
+    principal: Option<String>,
+    connection: &ConnectionArgs,
+    terminal: Terminal,
+) -> Result<(), Failure> {
+    let resource = resource.resource();
+    let filter = AclFilter {
+        resource_type: resource.map(|(kind, _)| kind),
+        resource_name: resource.map(|(_, name)| name.to_owned()),
+        pattern: PatternFilter::Match,
+        principal,
+        ..AclFilter::default()
+    };
+
+    let mut acls = create_admin(connection)?.describe_acls(&filter).await?;
+    acls.sort();
+    terminal.print_rows(acls.iter().map(AclRow::from).collect::<Vec<_>>(), "No ACLs.")?;
+    Ok(())
+}
+
+async fn grant(
+    args: &AclArgs,
+    connection: &ConnectionArgs,
+    terminal: Terminal,
+) -> Result<(), Failure> {
+    let acls = args.acls()?;
+    let created = create_admin(connection)?.create_acls(&acls).await?;
+
+    for (acl, result) in acls.iter().zip(created) {
+        result?;
+        terminal.info(format!("ACL added: {}", describe(acl)));
+    }
+    Ok(())
+}
+
+async fn revoke(
+    args: &AclArgs,
+    connection: &ConnectionArgs,
+    terminal: Terminal,
+) -> Result<(), Failure> {
+    let acls = args.acls()?;
+    let filters: Vec<AclFilter> = acls.iter().map(exact_filter).collect();
+    let deleted = create_admin(connection)?.delete_acls(&filters).await?;
+    let deleted = deleted.into_iter().collect::<Result<Vec<_>, _>>()?;
+
+    for acl in deleted.iter().flatten() {
+        terminal.info(format!("ACL removed: {}", describe(acl)));
+    }
+
+    if let Some((acl, _)) = acls.iter().zip(&deleted).find(|(_, removed)| removed.is_empty()) {
+        let operation = acl.operation.name().to_lowercase();
+        let message =
+            format!("no matching ACL for principal {} and operation {operation}", acl.principal);
+        let hint = "Run `ottla acl list` to see the existing ACLs.";
+        return Err(Failure::new(Exit::NotFound, message).with_hint(hint));
+    }
+    Ok(())
 }
 
 /// An ACL as a phrase, such as `allow User:ada Read on topic orders`.

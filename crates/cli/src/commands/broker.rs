@@ -1,22 +1,17 @@
 //! `ottla broker`: list, describe, unregister, drain, undrain, maintenance.
 
-mod drain;
-mod modes;
-
-use std::collections::BTreeSet;
-
 use clap::{Args, Subcommand};
+use ottla_admin::brokers::{self, BrokerReport, BrokerRow};
+use ottla_admin::text::format_bytes;
+use ottla_admin::{Exit, Failure};
 use ottla_cli_support::pluralize;
-use ottla_client::{Admin, ClusterMetadata, Node, PartitionMetadata};
-use ottla_metadata::controller::BrokerMode;
+use ottla_client::Admin;
 use ottla_types::NodeId;
-use serde::Serialize;
 
-use super::reassignment::snapshot;
+use super::reassignment::{ExecutionArgs, ProgressDisplay, print_report};
 use crate::args::ConnectionArgs;
 use crate::connect::create_admin;
-use crate::exit::{Exit, Failure};
-use crate::output::{Render, TableRow, Text, format_bytes, format_or_dash};
+use crate::output::{Render, TableRow, Text, format_or_dash};
 use crate::table::Table;
 use crate::terminal::Terminal;
 
@@ -35,7 +30,7 @@ pub(crate) enum BrokerCommand {
     /// Mark brokers as draining and reassign all their replicas, so that they can be removed
     ///
     /// A draining broker gets no new replicas. If the command is interrupted, run it again to resume.
-    Drain(drain::DrainArgs),
+    Drain(DrainArgs),
     /// Let drained or cordoned brokers receive replicas again
     Undrain {
         /// Broker IDs
@@ -43,7 +38,7 @@ pub(crate) enum BrokerCommand {
         ids: Vec<u32>,
     },
     /// Keep brokers in sync but without leaderships, until --off ends it
-    Maintenance(modes::MaintenanceArgs),
+    Maintenance(MaintenanceArgs),
 }
 
 /// Arguments of `ottla broker unregister`.
@@ -59,6 +54,27 @@ pub(crate) struct UnregisterArgs {
     dry_run: bool,
 }
 
+/// Arguments of `ottla broker drain`.
+#[derive(Debug, Args)]
+pub(crate) struct DrainArgs {
+    /// Broker IDs
+    #[arg(value_name = "ID", required = true)]
+    ids: Vec<u32>,
+    #[command(flatten)]
+    execution: ExecutionArgs,
+}
+
+/// Arguments of `ottla broker maintenance`.
+#[derive(Debug, Args)]
+pub(crate) struct MaintenanceArgs {
+    /// Broker IDs
+    #[arg(value_name = "ID", required = true)]
+    ids: Vec<u32>,
+    /// End maintenance mode, and give the brokers their leaderships back
+    #[arg(long)]
+    off: bool,
+}
+
 pub(crate) async fn run(
     command: BrokerCommand,
     connection: &ConnectionArgs,
@@ -69,66 +85,13 @@ pub(crate) async fn run(
         BrokerCommand::List => list(&admin, None, terminal).await,
         BrokerCommand::Describe { id } => describe(&admin, NodeId(id), terminal).await,
         BrokerCommand::Unregister(args) => unregister(&admin, &args, terminal).await,
-        BrokerCommand::Drain(args) => drain::drain(&admin, &args, terminal).await,
-        BrokerCommand::Undrain { ids } => drain::undrain(&admin, &ids, terminal).await,
-        BrokerCommand::Maintenance(args) => modes::maintenance(&admin, &args, terminal).await,
+        BrokerCommand::Drain(args) => drain(&admin, &args, terminal).await,
+        BrokerCommand::Undrain { ids } => undrain(&admin, &ids, terminal).await,
+        BrokerCommand::Maintenance(args) => maintenance(&admin, &args, terminal).await,
     }
 }
 
-#[derive(Serialize)]
-struct Broker {
-    id: u32,
-    address: String,
-    rack: Option<String>,
-    fenced: bool,
-    leaders: usize,
-    replicas: usize,
-    /// Number of out-of-sync replicas.
-    lagging: usize,
-    draining: bool,
-    maintenance: bool,
-}
-
-impl Broker {
-    fn new(node: &Node, metadata: &ClusterMetadata) -> Self {
-        let count = |predicate: fn(&PartitionMetadata, NodeId) -> bool| {
-            partitions(metadata).filter(|(_, partition)| predicate(partition, node.id)).count()
-        };
-        let replicas = count(|partition, id| partition.replicas.contains(&id));
-        Self {
-            id: node.id.0,
-            address: node.address.to_string(),
-            rack: node.rack.clone(),
-            fenced: node.fenced,
-            leaders: count(|partition, id| partition.leader == Some(id)),
-            replicas,
-            draining: false,
-            maintenance: false,
-            lagging: replicas
-                - count(|partition, id| {
-                    partition.isr.contains(&id) && partition.replicas.contains(&id)
-                }),
-        }
-    }
-
-    fn state(&self) -> String {
-        let states = [
-            Some(if self.fenced { "fenced" } else { "live" }),
-            self.draining.then_some(if self.replicas == 0 { "drained" } else { "draining" }),
-            self.maintenance.then_some("maintenance"),
-        ];
-        Vec::from_iter(states.into_iter().flatten()).join(",")
-    }
-}
-
-fn partitions(metadata: &ClusterMetadata) -> impl Iterator<Item = (&str, &PartitionMetadata)> {
-    metadata
-        .topics
-        .iter()
-        .flat_map(|topic| topic.partitions.iter().map(|partition| (topic.name.as_str(), partition)))
-}
-
-impl TableRow for Broker {
+impl TableRow for BrokerRow {
     const HEADER: &'static [&'static str] =
         &["broker", "address", "rack", "state", "leaders", "replicas", "lagging"];
 
@@ -137,7 +100,7 @@ impl TableRow for Broker {
             self.id.to_string(),
             self.address.clone(),
             format_or_dash(self.rack.clone()),
-            self.state(),
+            format_state(self),
             self.leaders.to_string(),
             self.replicas.to_string(),
             self.lagging.to_string(),
@@ -145,62 +108,30 @@ impl TableRow for Broker {
     }
 }
 
+fn format_state(broker: &BrokerRow) -> String {
+    let mut states = vec![if broker.fenced { "fenced" } else { "live" }];
+    if broker.draining {
+        states.push(if broker.replicas == 0 { "drained" } else { "draining" });
+    }
+    if broker.maintenance {
+        states.push("maintenance");
+    }
+    states.join(",")
+}
+
 /// Prints the brokers with these ids, or all.
-async fn list(
-    admin: &Admin,
-    ids: Option<&BTreeSet<NodeId>>,
-    terminal: Terminal,
-) -> Result<Exit, Failure> {
-    let mut nodes = admin.describe_cluster().await?.brokers;
-    nodes.retain(|node| ids.is_none_or(|ids| ids.contains(&node.id)));
-    terminal.print(&fetch_brokers(admin, &nodes).await?)?;
+async fn list(admin: &Admin, ids: Option<&[NodeId]>, terminal: Terminal) -> Result<Exit, Failure> {
+    terminal.print(&brokers::list_brokers(admin, ids).await?)?;
     Ok(Exit::Ok)
 }
 
-async fn fetch_brokers(admin: &Admin, nodes: &[Node]) -> Result<Vec<Broker>, Failure> {
-    let metadata = admin.client().metadata(None, false).await?;
-    let defaults = snapshot::fetch_defaults(admin).await?;
-    let broker = |node: &Node| Broker {
-        draining: snapshot::has_mode(&defaults, BrokerMode::Draining, node.id),
-        maintenance: snapshot::has_mode(&defaults, BrokerMode::Maintenance, node.id),
-        ..Broker::new(node, &metadata)
-    };
-    Ok(nodes.iter().map(broker).collect())
-}
-
-async fn find_broker(admin: &Admin, id: NodeId) -> Result<Node, Failure> {
-    let nodes = admin.describe_cluster().await?.brokers;
-    nodes.into_iter().find(|node| node.id == id).ok_or_else(|| not_registered(id))
-}
-
-fn not_registered(id: NodeId) -> Failure {
-    Failure::new(Exit::NotFound, format!("broker {id} is not registered"))
-        .with_hint("Run `ottla broker list` to see the registered brokers.")
-}
-
-#[derive(Serialize)]
-struct BrokerDescription {
-    #[serde(flatten)]
-    broker: Broker,
-    directories: Vec<Directory>,
-}
-
-#[derive(Serialize)]
-struct Directory {
-    path: String,
-    replicas: usize,
-    used_bytes: u64,
-    usable_bytes: Option<u64>,
-    error: Option<String>,
-}
-
-impl Render for BrokerDescription {
+impl Render for BrokerReport {
     fn text(&self, text: &mut Text) {
         let broker = &self.broker;
         text.field("broker", broker.id.to_string());
         text.field("address", &broker.address);
         text.field("rack", format_or_dash(broker.rack.clone()));
-        text.field("state", broker.state());
+        text.field("state", format_state(broker));
         text.field("leaders", broker.leaders.to_string());
         text.field("replicas", broker.replicas.to_string());
         text.field("lagging", broker.lagging.to_string());
@@ -225,20 +156,7 @@ impl Render for BrokerDescription {
 }
 
 async fn describe(admin: &Admin, id: NodeId, terminal: Terminal) -> Result<Exit, Failure> {
-    let node = find_broker(admin, id).await?;
-    // A fenced broker is usually down, so its log directories cannot be described.
-    let directories = if node.fenced { Vec::new() } else { admin.describe_log_dirs(id).await? };
-    let directory = |directory: ottla_client::LogDir| Directory {
-        path: directory.path,
-        replicas: directory.replicas.len(),
-        used_bytes: directory.replicas.iter().map(|replica| replica.size_bytes).sum(),
-        usable_bytes: directory.usable_bytes,
-        error: directory.error.map(|error| error.to_string()),
-    };
-    terminal.print(&BrokerDescription {
-        broker: fetch_brokers(admin, &[node]).await?.remove(0),
-        directories: directories.into_iter().map(directory).collect(),
-    })?;
+    terminal.print(&brokers::describe_broker(admin, id).await?)?;
     Ok(Exit::Ok)
 }
 
@@ -248,25 +166,24 @@ async fn unregister(
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
     let id = NodeId(args.id);
-    let node = find_broker(admin, id).await?;
-    let metadata = admin.client().metadata(None, false).await?;
-    let replica_count = Broker::new(&node, &metadata).replicas;
-    let replicas = pluralize(replica_count, "replica");
+    let registration = brokers::fetch_registration(admin, id).await?;
+    let replicas = pluralize(registration.replicas, "replica");
 
     if args.dry_run {
-        let state = if node.fenced { "is down" } else { "is live and must be stopped first" };
+        let state =
+            if registration.fenced { "is down" } else { "is live and must be stopped first" };
         terminal.info(format!("broker {id} {state}; it is assigned {replicas}"));
         return Ok(Exit::Ok);
     }
 
-    if !node.fenced {
+    if !registration.fenced {
         let message = format!("cannot unregister broker {id}: the broker is live");
         return Err(Failure::new(Exit::Conflict, message).with_hint(format!(
             "Reassign its replicas with `ottla broker drain {id}`, then stop it."
         )));
     }
 
-    let warning = (replica_count > 0).then(|| {
+    let warning = (registration.replicas > 0).then(|| {
         format!(
             "broker {id} is still assigned {replicas}, which will remain offline; run `ottla broker drain {id}` \
              first"
@@ -281,4 +198,40 @@ async fn unregister(
     admin.unregister_broker(id).await?;
     terminal.info(format!("unregistered broker {id}"));
     Ok(Exit::Ok)
+}
+
+async fn drain(admin: &Admin, args: &DrainArgs, terminal: Terminal) -> Result<Exit, Failure> {
+    let ids = node_ids(&args.ids);
+    let mut display = ProgressDisplay::new(terminal);
+
+    let report =
+        brokers::drain(admin, &ids, args.execution.options(), &terminal, &mut display).await?;
+    print_report(report, "Nothing to reassign.", terminal)
+}
+
+async fn undrain(admin: &Admin, ids: &[u32], terminal: Terminal) -> Result<Exit, Failure> {
+    let ids = node_ids(ids);
+    brokers::undrain(admin, &ids).await?;
+
+    terminal.info("Run `ottla cluster balance` to move replicas back.");
+    list(admin, Some(&ids), terminal).await
+}
+
+async fn maintenance(
+    admin: &Admin,
+    args: &MaintenanceArgs,
+    terminal: Terminal,
+) -> Result<Exit, Failure> {
+    let ids = node_ids(&args.ids);
+    if args.off {
+        brokers::end_maintenance(admin, &ids).await?;
+    } else {
+        brokers::start_maintenance(admin, &ids, &terminal).await?;
+    }
+
+    list(admin, Some(&ids), terminal).await
+}
+
+fn node_ids(ids: &[u32]) -> Vec<NodeId> {
+    ids.iter().copied().map(NodeId).collect()
 }

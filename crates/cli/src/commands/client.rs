@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand};
+use ottla_admin::text::format_bytes;
+use ottla_admin::{Exit, Failure};
 use serde::{Deserialize, Serialize};
 
-use crate::exit::{Exit, Failure};
 use crate::http::HttpArgs;
-use crate::output::{Render, TableRow, Text, format_bytes};
+use crate::output::{Render, TableRow, Text};
 use crate::table::Table;
 use crate::terminal::Terminal;
 

@@ -2,24 +2,22 @@
 
 mod balance;
 mod health;
-pub(crate) mod nodes;
-pub(super) mod restart;
 mod roll;
-pub(super) mod safety;
 mod upgrade;
 
 use clap::Subcommand;
+use ottla_admin::text::format_bytes;
+use ottla_admin::{Exit, Failure};
 use ottla_client::{Admin, FeatureUpgrade};
 use ottla_protocol::ApiKey;
 use ottla_types::NodeId;
 use serde::Serialize;
 
-pub(super) use self::upgrade::{format_level, parse_release};
+pub(super) use self::upgrade::parse_release;
 use super::report_failures;
 use crate::args::{ConnectionArgs, parse_feature_level};
 use crate::connect::create_admin;
-use crate::exit::{Exit, Failure};
-use crate::output::{Render, TableRow, Text, format_bytes, format_or_dash};
+use crate::output::{Render, TableRow, Text, format_or_dash};
 use crate::table::Table;
 use crate::terminal::Terminal;
 

@@ -4,21 +4,21 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand, ValueEnum};
+use ottla_admin::doctor::{ConfigReport, check_config};
+use ottla_admin::settings::{StartupCheck, read_config_sources, validate_config};
+use ottla_admin::topics::require_topic;
+use ottla_admin::{Exit, Failure};
 use ottla_cli_support::{SystemLookup, pluralize};
 use ottla_client::{Admin, AlterOp, ConfigAlteration, ConfigEntry, ConfigResource, ResourceType};
 use ottla_config::settings_of;
 use serde::Serialize;
 
-use super::topic::require_topic;
-use crate::args::{ConnectionArgs, parse_key_value};
+use crate::args::ConnectionArgs;
 use crate::connect::create_admin;
-use crate::exit::{Exit, Failure};
 use crate::output::{Render, TableRow, Text};
-use crate::run::StartupCheck;
-use crate::settings::{read_config_sources, validate_config};
 use crate::table::Table;
 use crate::terminal::Terminal;
-use crate::units::parse_config;
+use crate::units::{parse_config, parse_key_value};
 
 /// Commands of `ottla config`.
 #[derive(Debug, Subcommand)]
@@ -145,7 +145,9 @@ pub(crate) async fn run(
         ConfigCommand::Explain { key, config } => explain(&key, config.as_deref(), terminal),
         ConfigCommand::Keys { pattern } => list_keys(pattern.as_deref(), terminal),
         ConfigCommand::Check { file, overrides, strict, .. } => {
-            check(&file, &overrides, strict, terminal, check_startup)
+            let report = check_config(&file, &overrides, strict, check_startup)?;
+            terminal.print(&report)?;
+            Ok(if report.problems.is_empty() { Exit::Ok } else { Exit::Failed })
         }
     }
 }
@@ -316,7 +318,7 @@ fn suggest_key(kind: ResourceKind, changes: &[ConfigAlteration], failure: Failur
     let unknown = changes.iter().find(|change| !names.contains(&change.name.as_str()));
     match unknown {
         Some(change) if !names.is_empty() => {
-            crate::suggest::with_suggestion(&change.name, names.into_iter(), failure)
+            ottla_admin::suggest::with_suggestion(&change.name, names.into_iter(), failure)
         }
         _ => failure,
     }
@@ -428,14 +430,7 @@ fn list_keys(pattern: Option<&str>, terminal: Terminal) -> Result<Exit, Failure>
     Ok(Exit::Ok)
 }
 
-#[derive(Serialize)]
-struct CheckReport {
-    file: String,
-    problems: Vec<String>,
-    notices: Vec<String>,
-}
-
-impl Render for CheckReport {
+impl Render for ConfigReport {
     fn text(&self, text: &mut Text) {
         for problem in &self.problems {
             text.line(format!("error    {problem}"));
@@ -447,59 +442,6 @@ impl Render for CheckReport {
             text.line(format!("{}: configuration is valid", self.file));
         }
     }
-}
-
-fn check(
-    file: &Path,
-    overrides: &[String],
-    strict: bool,
-    terminal: Terminal,
-    check_startup: StartupCheck,
-) -> Result<Exit, Failure> {
-    let input = read_config_sources(Some(file), overrides, strict)?;
-    let (problems, notices, startup) = match validate_config(&input) {
-        Ok(loaded) => {
-            let store = super::tier::Store::open(&loaded.settings.texts());
-            let startup = store.and_then(|_| check_startup(&loaded)).map(|mut notes| {
-                notes.extend(describe_directories(&loaded.config.dirs.log_dirs));
-                notes
-            });
-            (Vec::new(), loaded.notices, startup)
-        }
-        Err(rejected) => (rejected.problems, rejected.notices, Ok(Vec::new())),
-    };
-
-    let mut report = CheckReport {
-        file: file.display().to_string(),
-        problems: problems.iter().map(ToString::to_string).collect(),
-        notices: notices.iter().map(ToString::to_string).collect(),
-    };
-    match startup {
-        Ok(notices) => report.notices.extend(notices),
-        Err(Failure { message, hint: Some(hint), .. }) => {
-            report.problems.push(format!("{message}. {hint}"))
-        }
-        Err(failure) => report.problems.push(failure.message),
-    }
-
-    terminal.print(&report)?;
-    Ok(if report.problems.is_empty() { Exit::Ok } else { Exit::Failed })
-}
-
-/// These are no problems of the config, which may be checked before formatting, or by another user.
-fn describe_directories(log_dirs: &[String]) -> Vec<String> {
-    let unwritable =
-        log_dirs.iter().filter_map(|dir| super::doctor::find_unwritable(Path::new(dir)));
-    let mut notes = Vec::from_iter(unwritable.map(|path| {
-        format!("this user cannot write to {}, so a node of this user would fail", path.display())
-    }));
-
-    let is_unformatted =
-        |dir: &String| Path::new(dir).join("meta.properties").try_exists().is_ok_and(|it| !it);
-    if log_dirs.iter().all(is_unformatted) {
-        notes.push("no log directory is formatted yet; see `ottla storage format`".to_owned());
-    }
-    notes
 }
 
 #[cfg(test)]

@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use ottla_admin::Failure;
 use ottla_client::{ClientOptions, HostPort};
 use ottla_config::SchemaRegistryConfig;
 
 use crate::args::ConnectionArgs;
 use crate::connect::build_client_options;
-use crate::exit::Failure;
 use crate::http::read_secret;
 use crate::terminal::Terminal;
 

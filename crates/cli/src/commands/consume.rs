@@ -11,26 +11,27 @@ mod waits;
 use std::time::Duration;
 
 use clap::Args;
+use ottla_admin::suggest::is_missing;
+use ottla_admin::{Exit, Failure};
 use ottla_cli_support::{EnforcedSignals, Outage};
 use ottla_client::{
     Admin, ClientError, ConsumedRecord, EndOffsets, GroupConsumer, OffsetSpec, PendingOperation,
     Settings, TopicPartition,
 };
 use ottla_types::Offset;
-
-use super::group::report_new_group;
-use crate::args::{ConnectionArgs, OutputFormat};
-use crate::connect::{build_settings, start_client};
-use crate::exit::{Exit, Failure};
-use crate::format::RecordFormat;
-use crate::suggest::is_missing;
-use crate::terminal::Terminal;
 use output::Printer;
 use range::{OffsetRange, Position};
 use share::{AckType, ShareRun};
 use standalone::Standalone;
 use subscription::Subscription;
 use waits::IdleTimer;
+
+use super::group::report_new_group;
+use crate::args::ConnectionArgs;
+use crate::connect::{build_settings, start_client};
+use crate::format::RecordFormat;
+use crate::output::OutputFormat;
+use crate::terminal::Terminal;
 
 /// Arguments of `ottla consume`.
 #[derive(Debug, Args)]

@@ -13,9 +13,9 @@ mod tests;
 
 use std::path::{Path, PathBuf};
 
-use clap::{Args, CommandFactory, Subcommand};
+use clap::{Args, Subcommand};
+use ottla_admin::{Exit, Failure};
 
-use crate::exit::{Exit, Failure};
 use crate::terminal::Terminal;
 
 /// Commands of `ottla generate`.
@@ -63,12 +63,17 @@ pub(crate) struct RulesArgs {
     runbook: String,
 }
 
-pub(crate) fn run(command: &GenerateCommand, terminal: Terminal) -> Result<Exit, Failure> {
+/// `definition` is the whole command line, for the man pages.
+pub(crate) fn run(
+    command: &GenerateCommand,
+    definition: fn() -> clap::Command,
+    terminal: Terminal,
+) -> Result<Exit, Failure> {
     match command {
         GenerateCommand::Grafana(args) => generate_dashboards(args, terminal)?,
         GenerateCommand::Man { dir } => {
             let written = std::fs::create_dir_all(dir)
-                .and_then(|()| clap_mangen::generate_to(crate::Cli::command(), dir));
+                .and_then(|()| clap_mangen::generate_to(definition(), dir));
             written.map_err(|error| write_error(dir, &error))?;
         }
         GenerateCommand::PrometheusRules(args) => {

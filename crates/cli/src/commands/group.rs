@@ -4,7 +4,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
-use ottla_cli_support::offset_reset::{self, PartitionOffsets, ResetTarget};
+use ottla_admin::groups::{
+    GroupOffsets, OffsetReset, RecordAction, ResetPosition, ResetReport, add_group_hint,
+    delete_topic_offsets,
+};
+use ottla_admin::topics::{requested_partitions, require_topic};
+use ottla_admin::{Exit, Failure};
+use ottla_cli_support::offset_reset::PartitionOffsets;
 use ottla_cli_support::pluralize;
 use ottla_cli_support::saved_offsets::{self, LoadOffsetsError};
 use ottla_client::Admin;
@@ -12,15 +18,11 @@ use ottla_types::{ErrorCode, Offset, PartitionIndex};
 use serde::Serialize;
 
 use super::group_history::{self, HistoryArgs};
-use super::group_offsets::GroupOffsets;
 use super::group_records::{self, RecordArgs};
-use super::topic::{requested_partitions, require_topic};
 use super::{group_describe, report_failures};
 use crate::args::ConnectionArgs;
 use crate::connect::create_admin;
-use crate::exit::{Exit, Failure};
 use crate::output::{Render, TableRow, Text, format_or_dash};
-use crate::suggest::with_suggestion;
 use crate::table::Table;
 use crate::terminal::Terminal;
 use crate::units::Time;
@@ -136,30 +138,18 @@ pub(crate) async fn run(
             Ok(report_failures(terminal, groups.len(), failures))
         }
         GroupCommand::Release(args) => {
-            group_records::release_or_archive(&admin, &args, false, terminal).await
+            group_records::release_or_archive(&admin, &args, RecordAction::Release, terminal).await
         }
         GroupCommand::Archive(args) => {
-            group_records::release_or_archive(&admin, &args, true, terminal).await
+            group_records::release_or_archive(&admin, &args, RecordAction::Archive, terminal).await
         }
         GroupCommand::ResetOffsets(args) => reset(&admin, &args, terminal).await,
         GroupCommand::DeleteOffsets { group, topic, yes } => {
             terminal
                 .confirm(yes, &format!("Delete the offsets of group {group} for topic {topic}?"))?;
 
-            let offsets = GroupOffsets::read(&admin, &group).await?;
-            let topic_keys = offsets.offsets.keys().filter(|(name, _)| *name == topic);
-            let indexes: Vec<_> = topic_keys.map(|(_, index)| *index).collect();
-            if indexes.is_empty() {
-                let message = format!("group {group} has no offsets for topic {topic}");
-                let topics = offsets.offsets.keys().map(|(name, _)| name.as_str());
-                return Err(with_suggestion(&topic, topics, Failure::new(Exit::NotFound, message)));
-            }
-
-            offsets.delete(&admin, &group, &topic, &indexes).await?;
-            terminal.info(format!(
-                "{group}: {} in {topic} deleted",
-                pluralize(indexes.len(), "offset")
-            ));
+            let count = delete_topic_offsets(&admin, &group, &topic).await?;
+            terminal.info(format!("{group}: {} in {topic} deleted", pluralize(count, "offset")));
             Ok(Exit::Ok)
         }
     }
@@ -193,26 +183,6 @@ async fn list_groups(admin: &Admin, terminal: Terminal) -> Result<Exit, Failure>
     });
     terminal.print_rows(rows.collect::<Vec<_>>(), "No groups.")?;
     Ok(Exit::Ok)
-}
-
-pub(super) async fn add_group_hint(admin: &Admin, id: &str, failure: Failure) -> Failure {
-    if failure.exit != Exit::NotFound {
-        return failure;
-    }
-    let groups = admin.list_groups().await.unwrap_or_default();
-    let is_feature_gated = |kind: &str| ["share", "streams"].contains(&kind);
-    if let Some(kind) =
-        groups.iter().find(|it| it.id == id && is_feature_gated(&it.kind)).map(|it| &it.kind)
-        && !matches!(admin.describe_share_group(id).await, Ok(Some(_)))
-        && !matches!(admin.describe_streams_group(id).await, Ok(Some(_)))
-    {
-        return Failure::new(
-            Exit::NotFound,
-            format!("{id} is a {kind} group, but that group type is disabled in this cluster"),
-        )
-        .with_hint(format!("Enable it with `kafka-features upgrade --feature {kind}.version=1`."));
-    }
-    with_suggestion(id, groups.iter().map(|group| group.id.as_str()), failure)
 }
 
 /// Says so if a command is about to create a group, because its ID may be misspelt.
@@ -253,22 +223,7 @@ pub(super) async fn warn_if_misspelt(admin: &Admin, id: &str, terminal: Terminal
 /// How long to wait for the list of groups when it only improves a message.
 const LIST_TIMEOUT: Duration = Duration::from_millis(1500);
 
-#[derive(Serialize)]
-struct OffsetChange {
-    topic: String,
-    partition: u32,
-    from: Option<u64>,
-    to: u64,
-}
-
-#[derive(Serialize)]
-struct OffsetReset {
-    group: String,
-    applied: bool,
-    moves: Vec<OffsetChange>,
-}
-
-impl Render for OffsetReset {
+impl Render for ResetReport {
     fn text(&self, text: &mut Text) {
         let mut table = Table::new(&["topic", "partition", "from", "to"]);
         for row in &self.moves {
@@ -280,79 +235,52 @@ impl Render for OffsetReset {
 }
 
 async fn reset(admin: &Admin, args: &ResetArgs, terminal: Terminal) -> Result<Exit, Failure> {
-    let offsets = GroupOffsets::read(admin, &args.group).await?;
-    let committed = &offsets.offsets;
+    let current = GroupOffsets::read(admin, &args.group).await?;
     let from_file = match &args.from_file {
-        Some(path) => load_offsets_file(admin, path, &args.group, terminal).await?,
-        None => PartitionOffsets::new(),
+        Some(path) => Some(load_offsets_file(admin, path, &args.group, terminal).await?),
+        None => None,
+    };
+    let partitions = match &from_file {
+        Some(offsets) => Some(offsets.keys().cloned().collect()),
+        None if args.topics.is_empty() => None,
+        None => Some(resolve_partitions(admin, &args.topics).await?.into_iter().collect()),
     };
 
-    let partitions: Vec<_> = if args.from_file.is_some() {
-        from_file.keys().cloned().collect()
-    } else if args.topics.is_empty() {
-        committed.keys().cloned().collect()
-    } else {
-        resolve_partitions(admin, &args.topics).await?.into_iter().collect()
-    };
-    if partitions.is_empty() {
-        let message = format!("group {} has no offsets", args.group);
-        let failure = Failure::new(Exit::NotFound, message)
-            .with_hint("Use --topic to specify the topics to set offsets for.");
-        return Err(add_group_hint(admin, &args.group, failure).await);
-    }
-
-    if committed.is_empty() {
+    let reset = OffsetReset::new(admin, &args.group, current, partitions).await?;
+    if !reset.group_has_offsets() {
         report_new_group(admin, &args.group, "the reset creates it", terminal).await;
     }
 
-    let target = match *args {
-        ResetArgs { from_file: Some(_), .. } => ResetTarget::Explicit(from_file),
-        ResetArgs { to_earliest: true, .. } => ResetTarget::Earliest,
-        ResetArgs { to_offset: Some(at), .. } => ResetTarget::offset(&partitions, Offset(at)),
-        ResetArgs { to_timestamp: Some(ref time), .. } => {
-            ResetTarget::Timestamp(time.timestamp(terminal))
-        }
-        ResetArgs { shift_by: Some(by), .. } => ResetTarget::shift(&partitions, committed, by)
-            .map_err(|(topic, index)| {
-                Failure::usage(format!("cannot shift {topic}-{index}: it has no committed offset"))
-            })?,
-        _ => ResetTarget::Latest,
+    let position = match from_file {
+        Some(offsets) => ResetPosition::Explicit(offsets),
+        None => requested_position(args, terminal),
     };
+    let plan = reset.plan(position).await?;
 
-    let (targets, _) = offset_reset::plan(admin, &partitions, target).await?;
-    let moves = targets.iter().map(|((topic, index), to)| OffsetChange {
-        topic: topic.clone(),
-        partition: index.0,
-        from: committed.get(&(topic.clone(), *index)).map(|at| at.0),
-        to: to.0,
-    });
-    let mut moves =
-        OffsetReset { group: args.group.clone(), applied: !args.dry_run, moves: moves.collect() };
-
-    if !args.dry_run {
-        if !args.yes {
-            moves.applied = false;
-            terminal.print(&moves)?;
-            terminal.confirm(false, &format!("Reset group {} to these offsets?", args.group))?;
-        }
-
-        offsets.alter(admin, &args.group, &targets).await.map_err(|error| match error.code() {
-            // The coordinator accepts a commit from a non-member only while the group is empty.
-            Some(ErrorCode::UnknownMemberId) => {
-                Failure::new(Exit::Failed, format!("group {} has active members", args.group))
-                    .with_hint("Stop its consumers first; `ottla group describe` lists them.")
-            }
-            _ => error.into(),
-        })?;
-
-        moves.applied = true;
-        if !args.yes {
-            return Ok(Exit::Ok);
-        }
+    if args.dry_run {
+        terminal.print(&plan.preview())?;
+    } else if args.yes {
+        terminal.print(&plan.apply().await?)?;
+    } else {
+        terminal.print(&plan.preview())?;
+        terminal.confirm(false, &format!("Reset group {} to these offsets?", args.group))?;
+        plan.apply().await?;
     }
-
-    terminal.print(&moves)?;
     Ok(Exit::Ok)
+}
+
+fn requested_position(args: &ResetArgs, terminal: Terminal) -> ResetPosition {
+    if args.to_earliest {
+        ResetPosition::Earliest
+    } else if let Some(offset) = args.to_offset {
+        ResetPosition::Offset(Offset(offset))
+    } else if let Some(time) = &args.to_timestamp {
+        ResetPosition::Timestamp(time.timestamp(terminal))
+    } else if let Some(by) = args.shift_by {
+        ResetPosition::Shift(by)
+    } else {
+        ResetPosition::Latest
+    }
 }
 
 async fn load_offsets_file(

@@ -3,9 +3,9 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
+use ottla_admin::{Exit, Failure};
 use serde::{Deserialize, Serialize};
 
-use crate::exit::{Exit, Failure};
 use crate::http::HttpArgs;
 use crate::output::{Render, Text, format_or_dash};
 use crate::table::Table;

@@ -1,13 +1,11 @@
-//! Lists a share group's in-flight records for `ottla group describe`, and implements `ottla group release|archive`.
+//! Prints a share group's in-flight records for `ottla group describe`, and implements `ottla group release|archive`.
 
 use clap::Args;
-use ottla_client::{Admin, GroupDescription};
-use ottla_types::{ErrorCode, Offset, PartitionIndex};
-use serde::Serialize;
+use ottla_admin::groups::{InFlightRow, RecordAction, ShareRecord};
+use ottla_admin::{Exit, Failure};
+use ottla_client::Admin;
+use ottla_types::{Offset, PartitionIndex};
 
-use super::group::add_group_hint;
-use super::topic::{requested_partitions, require_topic};
-use crate::exit::{Exit, Failure};
 use crate::output::{Text, format_or_dash};
 use crate::table::Table;
 use crate::terminal::Terminal;
@@ -26,43 +24,6 @@ pub(crate) struct RecordArgs {
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
-}
-
-/// The in-flight records of one share-partition.
-#[derive(Serialize)]
-pub(super) struct InFlightRow {
-    topic: String,
-    partition: u32,
-    records: u64,
-    oldest: u64,
-    deliveries: u16,
-    member: Option<String>,
-    client_id: Option<String>,
-}
-
-/// Fetches the in-flight records. Returns nothing if the leaders are Kafka brokers or the user is not authorized to
-/// read the share-partitions.
-pub(super) async fn fetch_in_flight(
-    admin: &Admin,
-    group: &GroupDescription,
-    topic: &str,
-    indexes: &[PartitionIndex],
-) -> Vec<InFlightRow> {
-    let all = admin.records_in_flight(&group.id, topic, indexes).await.unwrap_or_default();
-    let rows = all.into_iter().map(|(index, it)| InFlightRow {
-        topic: topic.to_owned(),
-        partition: index.0,
-        records: it.records,
-        oldest: it.oldest.0,
-        deliveries: it.deliveries,
-        client_id: group
-            .members
-            .iter()
-            .find(|member| Some(&member.id) == it.holder.as_ref())
-            .map(|member| member.client_id.clone()),
-        member: it.holder,
-    });
-    rows.collect()
 }
 
 pub(super) fn render_in_flight(all: &[InFlightRow], text: &mut Text) {
@@ -91,60 +52,32 @@ pub(super) fn render_in_flight(all: &[InFlightRow], text: &mut Text) {
 pub(super) async fn release_or_archive(
     admin: &Admin,
     args: &RecordArgs,
-    archive: bool,
+    action: RecordAction,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
-    let RecordArgs { group, topic, partition, offset, yes } = args;
-    if admin.describe_share_group(group).await?.is_none() {
-        let failure = Failure::new(Exit::NotFound, format!("share group {group} does not exist"));
-        return Err(add_group_hint(admin, group, failure).await);
-    }
-    requested_partitions(&require_topic(admin, topic).await?, &[*partition])?;
-
-    let record = format!("offset {offset} of {topic}-{partition}");
-    let index = PartitionIndex(*partition);
-    if !admin.share_group_offsets(group).await?.contains_key(&(topic.clone(), index)) {
-        return Err(Failure::new(
-            Exit::NotFound,
-            format!("group {group} has not consumed from {topic}-{partition}"),
-        ));
-    }
-
-    let (warning, question) = match archive {
-        true => (
-            "the record will never be delivered to this group again",
-            format!("Archive {record} for {group}?"),
-        ),
-        false => (
-            "a member may still be processing the record",
-            format!("Redeliver {record} to {group}?"),
-        ),
+    let group = args.group.as_str();
+    let record = ShareRecord {
+        group,
+        topic: &args.topic,
+        partition: PartitionIndex(args.partition),
+        offset: Offset(args.offset),
     };
-    terminal.confirm_with_warning(*yes, Some(warning), &question)?;
+    record.require_share_partition(admin).await?;
 
-    if let Err(error) =
-        admin.release_or_archive_record(group, (topic, index, Offset(*offset)), archive).await
-    {
-        return Err(match error.code() {
-            Some(ErrorCode::ShareSessionNotFound | ErrorCode::InvalidShareSessionEpoch) => {
-                Failure::new(
-                    Exit::Failed,
-                    format!(
-                        "the leader of {topic}-{partition} is not an Ottla broker and does not support this operation"
-                    ),
-                )
-            }
-            Some(ErrorCode::InvalidRecordState) => {
-                Failure::new(Exit::NotFound, format!("{record} is not in flight")).with_hint(
-                    format!(
-                        "Run `ottla group describe {group}` to see the oldest in-flight record."
-                    ),
-                )
-            }
-            _ => error.into(),
-        });
-    }
+    let warning = match action {
+        RecordAction::Release => "a member may still be processing the record",
+        RecordAction::Archive => "the record will never be delivered to this group again",
+    };
+    let question = match action {
+        RecordAction::Release => format!("Redeliver {record} to {group}?"),
+        RecordAction::Archive => format!("Archive {record} for {group}?"),
+    };
+    terminal.confirm_with_warning(args.yes, Some(warning), &question)?;
 
-    terminal.info(format!("{record} {}", if archive { "archived" } else { "released" }));
+    record.apply(admin, action).await?;
+    terminal.info(match action {
+        RecordAction::Release => format!("{record} released"),
+        RecordAction::Archive => format!("{record} archived"),
+    });
     Ok(Exit::Ok)
 }

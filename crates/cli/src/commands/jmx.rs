@@ -1,10 +1,10 @@
 //! `ottla jmx`: Kafka's MBeans as JMX tools see them, read from the node's `/jolokia/` endpoint.
 
 use clap::{Args, Subcommand};
+use ottla_admin::{Exit, Failure};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::exit::{Exit, Failure};
 use crate::http::HttpArgs;
 use crate::output::{Render, Text};
 use crate::terminal::Terminal;

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use crate::args::{ConnectionArgs, Origin, OutputFormat};
+use crate::args::{ConnectionArgs, Origin};
+use crate::output::OutputFormat;
 use crate::terminal::Terminal;
 
 /// The subcommands of `ottla load`.

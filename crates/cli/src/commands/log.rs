@@ -1,26 +1,22 @@
 //! `ottla log`: inspects and repairs partition files without a broker. This module implements `dump`.
 
-mod offline;
-mod overlay;
 mod repair;
 mod verify;
 
-use std::fs::File;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
 use clap::{Args, Subcommand};
-use ottla_cli_support::segment_file::{FileKind, IndexEntry, index_entries, walk_batches};
+use ottla_admin::log::{list_files, read_file, walk_segment};
+use ottla_admin::{Exit, Failure};
+use ottla_cli_support::segment_file::{FileKind, IndexEntry, index_entries};
 use ottla_log::format::INCARNATION_SUFFIX;
 use ottla_record::{Batch, BatchHeader, ControlType, DecompressLimits, Record, TimestampType};
 use serde::Serialize;
 use serde_json::Value;
 
 use super::report_failures;
-use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text};
 use crate::terminal::Terminal;
 
@@ -112,22 +108,6 @@ fn corruption_failure(path: &Path, corruption: &str) -> Failure {
     failure.with_hint(
         "After a crash, the end of this log may be only in the journal. `ottla log verify` checks both together.",
     )
-}
-
-/// Returns `path` if it is a file, or else the dumpable files in that directory.
-pub(super) fn list_files(path: &Path) -> Result<Vec<PathBuf>, Failure> {
-    if !path.is_dir() {
-        return Ok(vec![path.to_owned()]);
-    }
-    let mut files = Vec::new();
-    for entry in std::fs::read_dir(path)? {
-        let file = entry?.path();
-        if FileKind::from_path(&file).is_some() {
-            files.push(file);
-        }
-    }
-    files.sort();
-    Ok(files)
 }
 
 #[derive(Serialize)]
@@ -264,7 +244,7 @@ fn dump(path: &Path, records: bool) -> Result<DumpedFile, Failure> {
                 file.batches.push(DumpedBatch::new(position, batch.header(), valid, records));
             })?;
         }
-        Some(kind) => file.entries = index_entries(&read(path)?, kind),
+        Some(kind) => file.entries = index_entries(&read_file(path)?, kind),
         None => {
             let message =
                 format!("{} is not a .log, .index, .timeindex or .txnindex file", path.display());
@@ -272,28 +252,6 @@ fn dump(path: &Path, records: bool) -> Result<DumpedFile, Failure> {
         }
     }
     Ok(file)
-}
-
-/// Calls `visit` with the position of every batch in a file, the batch, and whether its checksum is valid. Returns a
-/// description of the first corruption.
-pub(super) fn walk_segment(
-    path: &Path,
-    visit: impl FnMut(u64, &Batch, bool),
-) -> Result<Option<String>, Failure> {
-    Ok(walk_batches(read(path)?, visit))
-}
-
-fn read(path: &Path) -> Result<Bytes, Failure> {
-    let to_failure = |error: std::io::Error| {
-        let exit = match error.kind() {
-            std::io::ErrorKind::NotFound => Exit::NotFound,
-            _ => Exit::Failed,
-        };
-        Failure::new(exit, format!("{}: {error}", path.display()))
-    };
-    let mut data = Vec::new();
-    File::open(path).and_then(|mut file| file.read_to_end(&mut data)).map_err(to_failure)?;
-    Ok(Bytes::from(data))
 }
 
 fn records_to_json(batch: &Batch) -> Vec<Value> {

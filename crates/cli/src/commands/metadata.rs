@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
+use ottla_admin::log::{list_files, walk_segment};
+use ottla_admin::{Exit, Failure};
 use ottla_codec::{DecodeError, Reader};
 use ottla_metadata::Record;
 use ottla_record::{Batch, ControlType, DecompressLimits};
@@ -11,10 +13,8 @@ use ottla_schema::{JsonStyle, Table};
 use serde::Serialize;
 use serde_json::Value;
 
-use super::log::{list_files, walk_segment};
 use super::metadata_hash::HashArgs;
 use super::report_failures;
-use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text};
 use crate::terminal::Terminal;
 

@@ -7,11 +7,11 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use clap::Args;
+use ottla_admin::{Exit, Failure};
 use ottla_cli_support::MetadataFiles;
 use ottla_types::Offset;
 use serde::Serialize;
 
-use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text};
 use crate::terminal::Terminal;
 

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use ottla_admin::{Exit, Failure};
 use serde::Serialize;
 
-use crate::exit::{Exit, Failure};
 use crate::http::HttpArgs;
 use crate::output::{Render, TableRow, Text};
 use crate::table::Table;

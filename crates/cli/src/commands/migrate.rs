@@ -1,28 +1,20 @@
 //! `ottla migrate`: replaces a running Kafka cluster with Ottla node by node, and goes back.
-//!
-//! The live cluster is the source of truth: every command asks each node what it runs.
 
-mod configs;
-#[cfg(test)]
-mod fixtures;
-mod hook;
-mod inventory;
-mod obstacles;
 mod plan;
 mod rehearse;
 mod replace;
-mod state;
 mod status;
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use ottla_admin::migrate::{self, ClusterInspector, Software, StateOptions};
+use ottla_admin::{Exit, Failure};
 use ottla_metadata::features::MetadataVersion;
 
-use self::inventory::{Software, Surveyor};
 use super::cluster::parse_release;
 use crate::args::ConnectionArgs;
-use crate::exit::{Exit, Failure};
+use crate::connect::{build_client_options, create_admin};
 use crate::terminal::Terminal;
 use crate::units::parse_seconds;
 
@@ -74,6 +66,12 @@ pub(crate) struct StateArgs {
     controllers: ControllerArgs,
 }
 
+impl StateArgs {
+    fn options(&self) -> StateOptions {
+        StateOptions { path: self.state.clone(), kafka_version: self.kafka_version }
+    }
+}
+
 /// Arguments of `ottla migrate run` and `ottla migrate back`.
 #[derive(Debug, Args)]
 pub(crate) struct ReplaceArgs {
@@ -105,17 +103,44 @@ pub(crate) async fn run(
     connection: &ConnectionArgs,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
-    let surveyor = |args: &ControllerArgs| {
-        Surveyor::new(connection, args.controller_config.as_deref(), terminal)
-    };
-    let (args, target) = match command {
-        MigrateCommand::Plan(args) => return plan::run(&surveyor(&args)?, terminal).await,
-        MigrateCommand::Rehearse { directories } => return rehearse::run(&directories, terminal),
-        MigrateCommand::Status(args) => {
-            return status::run(&args, &surveyor(&args.controllers)?, terminal).await;
+    match command {
+        MigrateCommand::Plan(args) => {
+            let inspector = create_inspector(connection, &args, &terminal)?;
+            let plan = migrate::plan(&inspector).await?;
+            terminal.print(&plan)?;
+            Ok(if plan.ready { Exit::Ok } else { Exit::Unhealthy })
         }
-        MigrateCommand::Run(args) => (args, Software::Ottla),
-        MigrateCommand::Back(args) => (args, Software::Kafka),
+        MigrateCommand::Rehearse { directories } => {
+            terminal.print(&migrate::rehearse(&directories, &terminal)?)?;
+            Ok(Exit::Ok)
+        }
+        MigrateCommand::Status(args) => {
+            let inspector = create_inspector(connection, &args.controllers, &terminal)?;
+            let status = migrate::status(&inspector, &args.options()).await?;
+            terminal.print(&status)?;
+            Ok(Exit::Ok)
+        }
+        MigrateCommand::Run(args) => {
+            let inspector = create_inspector(connection, &args.state.controllers, &terminal)?;
+            replace::run(&args, Software::Ottla, inspector, terminal).await
+        }
+        MigrateCommand::Back(args) => {
+            let inspector = create_inspector(connection, &args.state.controllers, &terminal)?;
+            replace::run(&args, Software::Kafka, inspector, terminal).await
+        }
+    }
+}
+
+fn create_inspector<'a>(
+    connection: &ConnectionArgs,
+    controllers: &ControllerArgs,
+    terminal: &'a Terminal,
+) -> Result<ClusterInspector<'a>, Failure> {
+    let controller_options = match &controllers.controller_config {
+        Some(path) => build_client_options(&connection.with_config_file(path, *terminal)?)?,
+        None => build_client_options(connection)?,
     };
-    replace::run(&args, target, surveyor(&args.state.controllers)?, terminal).await
+
+    let admin = create_admin(connection)?;
+    Ok(ClusterInspector::new(admin, controller_options.connection, terminal))
 }

@@ -12,7 +12,6 @@ pub(crate) mod generate;
 pub(crate) mod group;
 mod group_describe;
 mod group_history;
-mod group_offsets;
 mod group_records;
 pub(crate) mod jmx;
 pub(crate) mod link_tools;
@@ -37,7 +36,8 @@ pub(crate) mod txn;
 pub(crate) mod user;
 pub(crate) mod version;
 
-use crate::exit::{Exit, Failure};
+use ottla_admin::{Exit, Failure};
+
 use crate::terminal::Terminal;
 
 /// Reports the failures of an operation on `total` resources, and returns the overall exit code.

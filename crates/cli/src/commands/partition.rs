@@ -1,28 +1,22 @@
 //! `ottla partition`: list, move, throttle, elect.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use clap::{ArgGroup, Args, Subcommand};
+use ottla_admin::elections::{ElectionPlan, ElectionRow, plan_election};
+use ottla_admin::partitions::{PartitionFilter, PartitionList, PartitionRow, list_partitions};
+use ottla_admin::reassignment::{
+    MoveTarget, PartitionSelection, ThrottleRate, cancel_reassignments, find_reassignments,
+    move_partitions, set_throttle,
+};
+use ottla_admin::{Exit, Failure};
 use ottla_cli_support::pluralize;
-use ottla_client::{
-    Admin, ClientError, ClusterMetadata, Election, PartitionMetadata, Reassignment, TopicMetadata,
-    TopicPartition,
-};
-use ottla_metadata::controller::BrokerMode;
-use ottla_planner::{Cluster, Goal, Move, Obstacle};
-use ottla_types::{ErrorCode, NodeId};
-use serde::Serialize;
+use ottla_client::{Admin, Election};
+use ottla_types::NodeId;
 
-use super::reassignment::throttles::{self, ThrottleRate, parse_throttle_rate};
-use super::reassignment::{
-    Execution, ExecutionArgs, blocked_failure, closed_brokers, snapshot, warn_about_side_effects,
-};
+use super::reassignment::{ExecutionArgs, ProgressDisplay, parse_throttle_rate, print_report};
 use super::report_failures;
 use crate::args::ConnectionArgs;
 use crate::connect::create_admin;
-use crate::exit::{Exit, Failure};
 use crate::output::{TableRow, format_list, format_or_dash};
-use crate::suggest::with_suggestion;
 use crate::terminal::Terminal;
 
 /// Commands of `ottla partition`.
@@ -112,25 +106,15 @@ pub(crate) async fn run(
 ) -> Result<Exit, Failure> {
     let admin = create_admin(connection)?;
     match command {
-        PartitionCommand::List(args) => list_partitions(&admin, &args, terminal).await,
+        PartitionCommand::List(args) => list(&admin, &args, terminal).await,
         PartitionCommand::Move(args) if args.cancel => cancel(&admin, &args, terminal).await,
-        PartitionCommand::Move(args) => move_partitions(&admin, &args, terminal).await,
-        PartitionCommand::Throttle(args) => set_throttle(&admin, args.limit, terminal).await,
+        PartitionCommand::Move(args) => reassign(&admin, &args, terminal).await,
+        PartitionCommand::Throttle(args) => {
+            set_throttle(&admin, args.limit, &terminal).await?;
+            Ok(Exit::Ok)
+        }
         PartitionCommand::Elect(args) => elect(&admin, &args, terminal).await,
     }
-}
-
-#[derive(Serialize)]
-struct PartitionRow {
-    topic: String,
-    partition: u32,
-    leader: Option<u32>,
-    replicas: Vec<u32>,
-    isr: Vec<u32>,
-    /// Like `removing`, `None` if the reassignments could not be listed.
-    adding: Option<Vec<u32>>,
-    removing: Option<Vec<u32>>,
-    state: &'static str,
 }
 
 impl TableRow for PartitionRow {
@@ -155,56 +139,16 @@ impl TableRow for PartitionRow {
     }
 }
 
-async fn list_partitions(
-    admin: &Admin,
-    args: &ListArgs,
-    terminal: Terminal,
-) -> Result<Exit, Failure> {
-    // Fails at once, and with the cause, if no broker can be used.
-    admin.client().metadata(Some(&[]), false).await?;
-
-    // This request makes the client leave a broker that is cut off from the controller, and so has stale metadata.
-    let reassignments = match fetch_reassignments(admin).await {
-        Err(error) if args.moving => return Err(error.into()),
-        listed => listed,
+async fn list(admin: &Admin, args: &ListArgs, terminal: Terminal) -> Result<Exit, Failure> {
+    let filter = PartitionFilter {
+        topics: &args.topics,
+        only_unhealthy: args.unhealthy,
+        only_moving: args.moving,
     };
-    let metadata = admin.client().metadata(None, false).await?;
-    let topics = select_topics(&metadata, &args.topics)?;
-
-    let mut rows = Vec::new();
-    for topic in topics {
-        for partition in &topic.partitions {
-            let topic_partition = TopicPartition::new(topic.name.as_str(), partition.index);
-            let moving = reassignments.as_ref().ok().and_then(|all| all.get(&topic_partition));
-            let healthy = is_healthy(partition, moving);
-            if (args.unhealthy && healthy) || (args.moving && moving.is_none()) {
-                continue;
-            }
-
-            let reassignment_ids = |ids: fn(&Reassignment) -> &Vec<NodeId>| {
-                let ids = moving.map(|moving| raw_ids(ids(moving))).unwrap_or_default();
-                reassignments.is_ok().then_some(ids)
-            };
-            rows.push(PartitionRow {
-                topic: topic.name.clone(),
-                partition: partition.index.0,
-                leader: partition.leader.map(|id| id.0),
-                replicas: raw_ids(&partition.replicas),
-                isr: raw_ids(&partition.isr),
-                adding: reassignment_ids(|moving| &moving.adding),
-                removing: reassignment_ids(|moving| &moving.removing),
-                state: match partition.leader {
-                    None => "offline",
-                    Some(_) if !healthy => "under-replicated",
-                    Some(_) if moving.is_some() => "moving",
-                    Some(_) => "ok",
-                },
-            });
-        }
-    }
+    let PartitionList { rows, reassignments_failure } = list_partitions(admin, filter).await?;
 
     // The rows are useful during an outage, but the command fails, so that no script takes them for the current state.
-    if let Err(error) = reassignments {
+    if let Some(failure) = reassignments_failure {
         if !rows.is_empty() {
             terminal.print_rows(rows, "")?;
             terminal.warn(
@@ -212,7 +156,7 @@ async fn list_partitions(
                  the leaders respond",
             );
         }
-        return Err(error.into());
+        return Err(failure);
     }
 
     let if_empty = match (args.unhealthy, args.moving) {
@@ -225,182 +169,42 @@ async fn list_partitions(
     Ok(Exit::Ok)
 }
 
-fn raw_ids(ids: &[NodeId]) -> Vec<u32> {
-    ids.iter().map(|id| id.0).collect()
-}
-
-/// Whether the partition has a leader and all its replicas are in sync, ignoring replicas that a reassignment is
-/// adding.
-pub(crate) fn is_healthy(partition: &PartitionMetadata, moving: Option<&Reassignment>) -> bool {
-    let adding = moving.map(|moving| moving.adding.as_slice()).unwrap_or_default();
-    let in_sync = |id: &NodeId| partition.isr.contains(id) || adding.contains(id);
-    partition.leader.is_some() && partition.replicas.iter().all(in_sync)
-}
-
-/// Ongoing reassignments by partition; empty if the broker does not support listing them.
-pub(crate) async fn fetch_reassignments(
-    admin: &Admin,
-) -> Result<BTreeMap<TopicPartition, Reassignment>, ClientError> {
-    let moving = match admin.list_reassignments(None).await {
-        Err(ClientError::Unsupported { .. }) => Vec::new(),
-        other => other?,
-    };
-    Ok(moving.into_iter().map(|moving| (moving.partition.clone(), moving)).collect())
-}
-
-/// The named topics, or all topics if `names` is empty, sorted by name.
-fn select_topics<'m>(
-    metadata: &'m ClusterMetadata,
-    names: &[String],
-) -> Result<Vec<&'m TopicMetadata>, Failure> {
-    let mut topics = Vec::new();
-    for name in names {
-        let found = metadata.topic(name).ok_or_else(|| {
-            let all = metadata.topics.iter().map(|topic| topic.name.as_str());
-            let failure = Failure::new(Exit::NotFound, format!("topic {name} does not exist"));
-            with_suggestion(name, all, failure)
-        });
-        topics.push(found?);
+impl MoveArgs {
+    fn selection(&self) -> PartitionSelection<'_> {
+        PartitionSelection { topic: &self.topic, partitions: &self.partitions }
     }
-    if names.is_empty() {
-        topics.extend(&metadata.topics);
-    }
-    topics.sort_by(|a, b| a.name.cmp(&b.name));
-    Ok(topics)
 }
 
-fn select_partitions<'m>(
-    metadata: &'m ClusterMetadata,
-    args: &MoveArgs,
-) -> Result<Vec<&'m PartitionMetadata>, Failure> {
-    let topics = select_topics(metadata, std::slice::from_ref(&args.topic))?;
-    let all: Vec<_> = topics.into_iter().flat_map(|topic| &topic.partitions).collect();
-    if let Some(missing) =
-        args.partitions.iter().find(|index| !all.iter().any(|it| it.index.0 == **index))
-    {
-        let message = format!("topic {} has no partition {missing}", args.topic);
-        return Err(Failure::new(Exit::NotFound, message));
-    }
-    let is_selected = |it: &&PartitionMetadata| {
-        args.partitions.is_empty() || args.partitions.contains(&it.index.0)
+async fn reassign(admin: &Admin, args: &MoveArgs, terminal: Terminal) -> Result<Exit, Failure> {
+    let target = match args.replication_factor {
+        Some(factor) => MoveTarget::ReplicationFactor(factor),
+        None => MoveTarget::Brokers(args.to.iter().copied().map(NodeId).collect()),
     };
-    Ok(all.into_iter().filter(is_selected).collect())
-}
+    let options = args.execution.options();
+    let mut display = ProgressDisplay::new(terminal);
 
-async fn move_partitions(
-    admin: &Admin,
-    args: &MoveArgs,
-    terminal: Terminal,
-) -> Result<Exit, Failure> {
-    let cluster = if args.replication_factor.is_some() {
-        snapshot::fetch_for_planning(admin, terminal).await?
-    } else {
-        // Sizes are only displayed, so ask as few brokers as possible, and ignore those that fail.
-        let mut cluster = snapshot::fetch_settled(admin).await?;
-        let partitions =
-            cluster.partitions.iter().filter(|(name, _)| name.topic.as_str() == args.topic);
-        let leaders = partitions.filter_map(|(_, it)| it.leader).collect();
-        snapshot::add_disks(admin, &mut cluster, leaders).await;
-        cluster
-    };
-
-    let metadata = admin.client().metadata(None, false).await?;
-    let selected = select_partitions(&metadata, args)?.into_iter();
-    let names = selected.filter_map(|it| {
-        snapshot::from_client(&TopicPartition::new(args.topic.as_str(), it.index))
-    });
-    let rotated = |(rotation, name)| {
-        let mut to = Vec::from_iter(args.to.iter().copied().map(NodeId));
-        to.rotate_left(rotation % args.to.len().max(1));
-        (name, to)
-    };
-    let goal = match args.replication_factor {
-        Some(factor) => Goal::Resize(names.collect(), factor.into()),
-        None => Goal::Assign(names.enumerate().map(rotated).collect()),
-    };
-    let plan = ottla_planner::plan(&cluster, &goal);
-
-    let is_resized = |it: &&Move| {
-        cluster.partitions.get(&it.partition).is_some_and(|old| old.target().count() != it.to.len())
-    };
-    let resized = plan.moves.iter().filter(is_resized).count();
-    if let Some(factor) = args.replication_factor {
-        if plan.blocked.iter().any(|(_, obstacle)| *obstacle == Obstacle::TooFewBrokers) {
-            return Err(factor_too_large(&cluster, factor));
-        }
-        blocked_failure(&cluster, &plan).map_or(Ok(()), Err)?;
-        warn_about_side_effects(&cluster, &plan, &BTreeSet::new(), terminal);
-    } else if resized > 0 {
-        let partitions = pluralize(resized, "partition");
-        let factor = args.to.len();
-        terminal.warn(format!("--to changes the replication factor of {partitions} to {factor}"));
-    }
-
-    let mut execution = Execution::new(admin, args.execution, terminal);
-    execution.allow_factor_change = true;
-    execution.run(&cluster, &plan).await?;
-    execution.finish("Nothing to reassign.", None).await
-}
-
-fn factor_too_large(cluster: &Cluster, factor: u16) -> Failure {
-    let live = cluster.brokers.values().filter(|broker| broker.accepts_replicas()).count();
-    let mut message =
-        format!("replication factor {factor} is larger than the number of live brokers ({live})");
-    let closed = closed_brokers(cluster);
-    if !closed.is_empty() {
-        message += &format!(", not counting draining and cordoned ones: {}", format_list(&closed));
-    }
-    Failure::new(Exit::Conflict, message)
+    let report =
+        move_partitions(admin, args.selection(), &target, options, &terminal, &mut display).await?;
+    print_report(report, "Nothing to reassign.", terminal)
 }
 
 async fn cancel(admin: &Admin, args: &MoveArgs, terminal: Terminal) -> Result<Exit, Failure> {
-    let metadata = admin.client().metadata(None, false).await?;
-    let moving = fetch_reassignments(admin).await?;
-    let partitions = select_partitions(&metadata, args)?.into_iter();
-    let cancellations: Vec<_> = partitions
-        .map(|it| TopicPartition::new(args.topic.as_str(), it.index))
-        .filter(|topic_partition| moving.contains_key(topic_partition))
-        .map(|topic_partition| (topic_partition, None))
-        .collect();
-
-    if cancellations.is_empty() {
+    let moving = find_reassignments(admin, args.selection()).await?;
+    if moving.is_empty() {
         terminal.info("No reassignments to cancel.");
         return Ok(Exit::Ok);
     }
+
     if args.execution.dry_run {
-        let count = pluralize(cancellations.len(), "reassignment");
+        let count = pluralize(moving.len(), "reassignment");
         terminal.info(format!("{count} would be cancelled"));
         return Ok(Exit::Ok);
     }
 
-    let mut failures = Vec::new();
-    for (_, result) in admin.alter_reassignments(&cancellations, true).await? {
-        failures.extend(result.err().map(Failure::from));
-    }
-
-    throttles::clean_up(admin, false, terminal).await;
-    let done = cancellations.len() - failures.len();
+    let failures = cancel_reassignments(admin, &moving, &terminal).await?;
+    let done = moving.len() - failures.len();
     terminal.info(format!("cancelled {}", pluralize(done, "reassignment")));
-    Ok(report_failures(terminal, cancellations.len(), failures))
-}
-
-async fn set_throttle(
-    admin: &Admin,
-    limit: ThrottleRate,
-    terminal: Terminal,
-) -> Result<Exit, Failure> {
-    match limit.0 {
-        Some(rate) => throttles::set_rate(admin, rate, terminal).await?,
-        None => throttles::remove_all(admin, terminal).await?,
-    }
-    Ok(Exit::Ok)
-}
-
-#[derive(Serialize)]
-struct ElectionRow {
-    topic: String,
-    partition: u32,
-    result: String,
+    Ok(report_failures(terminal, moving.len(), failures))
 }
 
 impl TableRow for ElectionRow {
@@ -412,66 +216,33 @@ impl TableRow for ElectionRow {
 }
 
 async fn elect(admin: &Admin, args: &ElectArgs, terminal: Terminal) -> Result<Exit, Failure> {
-    let metadata = admin.client().metadata(None, false).await?;
-    let defaults = snapshot::fetch_defaults(admin).await?;
-    let may_lead = |id: NodeId| !snapshot::has_mode(&defaults, BrokerMode::Maintenance, id);
-
-    let needs_election = |it: &&PartitionMetadata| match args.unclean {
-        true => it.leader.is_none(),
-        false => it.replicas.first().is_some_and(|id| it.leader != Some(*id) && may_lead(*id)),
-    };
-    let mut targets = Vec::new();
-    for topic in select_topics(&metadata, &args.topics)? {
-        let partitions = topic.partitions.iter().filter(needs_election);
-        targets.extend(partitions.map(|it| TopicPartition::new(topic.name.as_str(), it.index)));
-    }
-
-    let row = |topic_partition: &TopicPartition, result: &str| ElectionRow {
-        topic: topic_partition.topic.clone(),
-        partition: topic_partition.partition.0,
-        result: result.to_owned(),
-    };
-
-    if args.dry_run || targets.is_empty() {
-        let rows: Vec<_> = targets
-            .iter()
-            .map(|topic_partition| row(topic_partition, "would be elected"))
-            .collect();
-        let if_empty = match args.unclean {
-            true => "No election needed: every partition has a leader.",
-            false if !metadata.brokers.iter().all(|it| may_lead(it.id)) => {
-                "No election needed: every preferred replica is leading or in maintenance mode."
-            }
-            false => "No election needed: every partition is led by its preferred replica.",
-        };
-        terminal.print_rows(rows, if_empty)?;
+    let election = if args.unclean { Election::Unclean } else { Election::Preferred };
+    let plan = plan_election(admin, &args.topics, election).await?;
+    if args.dry_run || plan.partitions.is_empty() {
+        terminal.print_rows(plan.preview(), no_election_message(election, &plan))?;
         return Ok(Exit::Ok);
     }
 
-    let mut election = Election::Preferred;
     if args.unclean {
-        let count = pluralize(targets.len(), "partition");
+        let count = pluralize(plan.partitions.len(), "partition");
         let warning = "records missing from the elected replica will be lost";
         let question = format!("Run an unclean election for {count}?");
         terminal.confirm_with_warning(args.yes, Some(warning), &question)?;
-        election = Election::Unclean;
     }
 
-    let mut rows = Vec::new();
-    let mut failures = Vec::new();
-    for (topic_partition, result) in admin.elect_leaders(election, Some(&targets)).await? {
-        match result {
-            Ok(()) => rows.push(row(&topic_partition, "elected")),
-            Err(rejection) if rejection.code == ErrorCode::ElectionNotNeeded => {
-                rows.push(row(&topic_partition, "not needed"));
-            }
-            Err(rejection) => {
-                rows.push(row(&topic_partition, rejection.code.name()));
-                failures.push(Failure::from(rejection));
-            }
+    let report = plan.execute(admin).await?;
+    terminal.print(&report.rows)?;
+    Ok(report_failures(terminal, plan.partitions.len(), report.failures))
+}
+
+fn no_election_message(election: Election, plan: &ElectionPlan) -> &'static str {
+    match election {
+        Election::Unclean => "No election needed: every partition has a leader.",
+        Election::Preferred if plan.has_broker_in_maintenance => {
+            "No election needed: every preferred replica is leading or in maintenance mode."
+        }
+        Election::Preferred => {
+            "No election needed: every partition is led by its preferred replica."
         }
     }
-
-    terminal.print(&rows)?;
-    Ok(report_failures(terminal, targets.len(), failures))
 }

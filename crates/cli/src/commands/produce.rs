@@ -14,6 +14,9 @@ use bytes::Bytes;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
 use indicatif::ProgressBar;
+use input::{Delimiter, Item};
+use ottla_admin::suggest::{is_missing, with_topic_suggestion};
+use ottla_admin::{Exit, Failure, exit_for_code};
 use ottla_cli_support::{Signals, pluralize, wait_until_sent};
 use ottla_client::{
     Acknowledged, Acks, Admin, ClientError, ConfigResource, Delivery, OutgoingRecord, Producer,
@@ -21,19 +24,16 @@ use ottla_client::{
 };
 use ottla_record::Compression;
 use ottla_types::ErrorCode;
+use record::RecordParser;
 use serde::Serialize;
 use tokio::sync::oneshot::error::TryRecvError;
 
-use crate::args::{ConnectionArgs, parse_key_value};
+use crate::args::ConnectionArgs;
 use crate::connect::{build_settings, start_client};
-use crate::exit::{Exit, Failure, exit_for_code};
 use crate::format::unescape;
 use crate::output::{Render, Text};
-use crate::suggest::{is_missing, with_topic_suggestion};
 use crate::terminal::Terminal;
-use crate::units::parse_bytes;
-use input::{Delimiter, Item};
-use record::RecordParser;
+use crate::units::{parse_bytes, parse_key_value};
 
 /// Arguments of `ottla produce`.
 #[derive(Debug, Args)]
@@ -203,7 +203,7 @@ pub(crate) async fn run(
         });
     }
 
-    if !matches!(terminal.format(), crate::args::OutputFormat::Text) {
+    if !matches!(terminal.format(), crate::output::OutputFormat::Text) {
         terminal.print(&sender.summary)?;
     } else if interrupted || terminal.shows_progress() {
         terminal.info(format!("{} sent to {}", sender.format_delivered_count(), args.topic));

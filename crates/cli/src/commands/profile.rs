@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use ottla_admin::suggest::with_suggestion;
+use ottla_admin::{Exit, Failure};
 use ottla_cli_support::{pluralize, read_properties};
 use serde::Serialize;
 
@@ -11,9 +13,7 @@ use crate::client_config::profiles::{Profiles, file_failure};
 use crate::client_config::{
     Properties, keys, librdkafka, missing_brokers, override_with, parse_file, select_supported,
 };
-use crate::exit::{Exit, Failure};
 use crate::output::{TableRow, format_or_dash};
-use crate::suggest::with_suggestion;
 use crate::terminal::Terminal;
 
 /// Commands of `ottla profile`.

@@ -4,16 +4,15 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
+use ottla_admin::quorum::{QuorumReport, describe_quorum};
+use ottla_admin::{Exit, Failure};
 use ottla_cli_support::ControllerFile;
 use ottla_client::{Admin, ClientError, HostPort, QuorumReplica};
-use ottla_node_context::QuorumConflict;
-use ottla_protocol::describe_quorum_request::{DescribeQuorumRequest, PartitionData, TopicData};
 use ottla_types::{ErrorCode, NodeId, Timestamp, Uuid};
 use serde::Serialize;
 
 use crate::args::{ConnectionArgs, StorageInfoArgs};
 use crate::connect::create_admin;
-use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text, format_list, format_or_dash};
 use crate::table::Table;
 use crate::terminal::Terminal;
@@ -120,33 +119,6 @@ impl Render for VoterChange {
     }
 }
 
-#[derive(Serialize)]
-struct QuorumReport {
-    leader: Option<u32>,
-    leader_epoch: Option<u32>,
-    high_watermark: Option<u64>,
-    replicas: Vec<ReplicaRow>,
-    endpoints: Vec<EndpointRow>,
-}
-
-#[derive(Serialize)]
-struct ReplicaRow {
-    id: u32,
-    directory: String,
-    role: &'static str,
-    log_end_offset: Option<u64>,
-    lag: Option<u64>,
-    last_fetch_ms: Option<i64>,
-    last_caught_up_ms: Option<i64>,
-}
-
-#[derive(Serialize)]
-struct EndpointRow {
-    id: u32,
-    listener: String,
-    address: String,
-}
-
 impl Render for QuorumReport {
     fn text(&self, text: &mut Text) {
         text.field("leader", format_or_dash(self.leader));
@@ -184,33 +156,17 @@ pub(crate) async fn run(
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
     match command {
-        QuorumCommand::Describe => describe(connection, terminal).await,
+        QuorumCommand::Describe => {
+            let report = describe_quorum(&create_admin(connection)?).await?;
+            terminal.print(&report)?;
+            Ok(Exit::Ok)
+        }
         QuorumCommand::Add(args) => add(&args, connection, terminal).await,
         QuorumCommand::Remove(args) => remove(&args, connection, terminal).await,
         QuorumCommand::Recover(_) | QuorumCommand::Rejoin(_) => {
             Err(Failure::usage("this command is only available in the `ottla` binary"))
         }
     }
-}
-
-/// What to do about the result of [`find_quorum_conflict`].
-pub(crate) const QUORUM_CONFLICT_ADVICE: &str = "These are separate clusters, for example because several controllers \
-    were formatted with --standalone. See \"Several quorums with one cluster id\" in docs/operate/quorum.md.";
-
-/// Asks the quorum leader, through a broker, whether it has found another quorum with this cluster's id; returns its
-/// description of the conflict.
-pub(crate) async fn find_quorum_conflict(admin: &Admin) -> Result<Option<String>, ClientError> {
-    let topic = TopicData {
-        topic_name: "__cluster_metadata".into(),
-        partitions: vec![PartitionData { partition_index: 0 }],
-    };
-    let connection = admin.client().connect_to_any_broker().await?;
-    let response = connection.send(&DescribeQuorumRequest { topics: vec![topic] }).await?;
-    Ok(response
-        .error_message
-        .as_deref()
-        .filter(|text| text.starts_with(QuorumConflict::PREFIX))
-        .map(str::to_owned))
 }
 
 async fn add(
@@ -222,27 +178,13 @@ async fn add(
         Failure::new(Exit::Usage, format!("{}: {reason}", args.file.display()))
             .with_hint("Specify the server.properties of the controller to add.")
     })?;
+
     if !args.dry_run {
         let added =
             create_admin(connection)?.add_voter(file.id, file.directory, &file.endpoints).await;
-        added.map_err(|error| match error.code() {
-            Some(ErrorCode::UnsupportedVersion) => with_static_quorum_hint(error),
-            Some(ErrorCode::DuplicateVoter) => Failure::from(error).with_hint(format!(
-                "If the controller was reformatted, first remove its old voter: `ottla quorum remove {}`.",
-                file.id
-            )),
-            None | Some(ErrorCode::RequestTimedOut) if matches!(error, ClientError::TimedOut { .. } | ClientError::Refused(_)) => {
-                let addresses = Vec::from_iter(file.endpoints.iter().map(|(_, address)| address.to_string()));
-
-                Failure::from(error).with_hint(format!(
-                    "Check that the new controller is running, and that the leader can reach it at {}, its address in \
-                     advertised.listeners. `ottla quorum describe` shows whether the quorum has a leader.",
-                    addresses.join(", ")
-                ))
-            }
-            _ => error.into(),
-        })?;
+        added.map_err(|error| with_add_voter_hint(error, &file))?;
     }
+
     let endpoint = |(name, address): &(String, HostPort)| format!("{name}://{address}");
     terminal.print(&VoterChange {
         id: file.id.0,
@@ -256,6 +198,26 @@ async fn add(
         },
     })?;
     Ok(Exit::Ok)
+}
+
+fn with_add_voter_hint(error: ClientError, file: &ControllerFile) -> Failure {
+    match error.code() {
+        Some(ErrorCode::UnsupportedVersion) => with_static_quorum_hint(error),
+        Some(ErrorCode::DuplicateVoter) => Failure::from(error).with_hint(format!(
+            "If the controller was reformatted, first remove its old voter: `ottla quorum remove {}`.",
+            file.id
+        )),
+        None | Some(ErrorCode::RequestTimedOut) if matches!(error, ClientError::TimedOut { .. } | ClientError::Refused(_)) => {
+            let addresses = Vec::from_iter(file.endpoints.iter().map(|(_, address)| address.to_string()));
+
+            Failure::from(error).with_hint(format!(
+                "Check that the new controller is running, and that the leader can reach it at {}, its address in \
+                 advertised.listeners. `ottla quorum describe` shows whether the quorum has a leader.",
+                addresses.join(", ")
+            ))
+        }
+        _ => error.into(),
+    }
 }
 
 async fn remove(
@@ -286,6 +248,7 @@ async fn remove(
             _ => error.into(),
         })?;
     }
+
     terminal.print(&VoterChange {
         id: args.id,
         directory: directory.to_string(),
@@ -349,42 +312,4 @@ fn with_static_quorum_hint(error: ClientError) -> Failure {
         "The voters of a static quorum cannot be changed online. Upgrade to a dynamic quorum, which is \
          irreversible, with `ottla cluster features --upgrade kraft.version=1`.",
     )
-}
-
-async fn describe(connection: &ConnectionArgs, terminal: Terminal) -> Result<Exit, Failure> {
-    let quorum = create_admin(connection)?.describe_quorum().await?;
-    let leader = quorum.leader;
-    let end = quorum.voters.iter().find(|voter| Some(voter.id) == leader);
-    let end = end.and_then(|voter| voter.log_end);
-
-    let replica = |replica: &QuorumReplica, voter: bool| ReplicaRow {
-        id: replica.id.0,
-        directory: replica.directory.to_string(),
-        role: match (Some(replica.id) == leader, voter) {
-            (true, _) => "leader",
-            (_, true) => "follower",
-            _ => "observer",
-        },
-        log_end_offset: replica.log_end.map(|offset| offset.0),
-        lag: end.zip(replica.log_end).map(|(end, replica_end)| end.since(replica_end)),
-        last_fetch_ms: replica.last_fetch.map(|time| time.0),
-        last_caught_up_ms: replica.last_caught_up.map(|time| time.0),
-    };
-
-    let voters = quorum.voters.iter().map(|it| replica(it, true));
-    let observers = quorum.observers.iter().map(|it| replica(it, false));
-    let endpoints = quorum.endpoints.iter().map(|(id, listener, address)| EndpointRow {
-        id: id.0,
-        listener: listener.clone(),
-        address: address.to_string(),
-    });
-
-    terminal.print(&QuorumReport {
-        leader: leader.map(|id| id.0),
-        leader_epoch: quorum.leader_epoch.map(|epoch| epoch.0),
-        high_watermark: quorum.high_watermark.map(|offset| offset.0),
-        replicas: voters.chain(observers).collect(),
-        endpoints: endpoints.collect(),
-    })?;
-    Ok(Exit::Ok)
 }

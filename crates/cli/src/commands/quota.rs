@@ -3,18 +3,19 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
+use ottla_admin::config_units::describe_units;
+use ottla_admin::suggest::with_suggestion;
+use ottla_admin::{Exit, Failure};
 use ottla_client::{ClientError, QuotaType};
 use ottla_types::ErrorCode;
 use serde::{Deserialize, Serialize};
 
 use crate::args::ConnectionArgs;
 use crate::connect::create_admin;
-use crate::exit::{Exit, Failure};
 use crate::http::HttpArgs;
 use crate::output::TableRow;
-use crate::suggest::with_suggestion;
 use crate::terminal::Terminal;
-use crate::units::{describe_units, parse_config};
+use crate::units::parse_config;
 
 const QUOTA_KEYS: [&str; 5] = [
     "producer_byte_rate",

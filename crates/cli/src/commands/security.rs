@@ -15,14 +15,16 @@ use std::time::{Duration, SystemTime};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clap::{Args, Subcommand};
+use ottla_admin::text::shell_quote;
+use ottla_admin::{Exit, Failure};
 use ottla_cli_support::{pluralize, random_uuid};
 use ottla_tls::{Authority, TlsError, Validity, trust_store};
+use ottla_types::format_with_causes;
 use ottla_types::{Secret, WallTime};
 use serde::Serialize;
 
 use self::files::{Node, OutputFile, SecurityPlan, User};
-use crate::exit::{Exit, Failure, format_with_causes};
-use crate::output::{Render, Text, shell_quote};
+use crate::output::{Render, Text};
 use crate::terminal::Terminal;
 use crate::units::parse_duration;
 

@@ -1,11 +1,11 @@
 //! The `ottla storage` subcommands that need no log directory. `format` and `info` are implemented in the binary.
 
+use ottla_admin::{Exit, Failure};
 use ottla_cli_support::random_uuid;
 use ottla_metadata::features::{Feature, METADATA_VERSION, MetadataVersion};
 use serde::Serialize;
 
 use crate::args::{StorageCommand, parse_feature_level};
-use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text};
 use crate::terminal::Terminal;
 
@@ -27,29 +27,6 @@ pub(crate) fn run(command: &StorageCommand, terminal: Terminal) -> Result<Exit, 
         }
     }
     Ok(Exit::Ok)
-}
-
-/// The hint for an unformatted node whose config names other controllers; `None` for a single-node cluster. Such a node
-/// must not be told to create a cluster of its own.
-pub fn joining_node_hint(config: &ottla_config::BrokerConfig) -> Option<String> {
-    let quorum = &config.quorum;
-    let caution = if !config.roles.controller {
-        ""
-    } else if quorum.voters.len() > 1 {
-        " If this controller has run before, format it only while the other voters are all running and have a leader: \
-         in a static quorum, voters with empty disks can outvote the others and erase the cluster's metadata. \
-         Otherwise see \"Recover from a lost majority\" in docs/operate/quorum.md."
-    } else if quorum.voters.is_empty() && quorum.bootstrap_servers.len() > 1 {
-        " Add --no-initial-controllers to join an existing quorum; for a new one, see \"Bootstrap a quorum\" in \
-         docs/operate/quorum.md."
-    } else {
-        return None;
-    };
-    Some(format!(
-        "If the directory should contain data, check log.dirs and that its disk is mounted. To format it, run `ottla \
-         storage format --cluster-id ID --ignore-formatted --config FILE` with the same ID on all nodes; in a \
-         container, set CLUSTER_ID.{caution}"
-    ))
 }
 
 #[derive(Serialize)]
@@ -100,8 +77,7 @@ fn version_mapping(release: Option<&str>) -> Result<Vec<FeatureLevelRow>, Failur
 }
 
 fn unknown_release_failure(text: &str) -> Failure {
-    let known: Vec<&str> = MetadataVersion::supported().map(MetadataVersion::release).collect();
-    let mut known: Vec<&str> = known;
+    let mut known: Vec<&str> = MetadataVersion::supported().map(MetadataVersion::release).collect();
     known.dedup();
     Failure::new(Exit::NotFound, format!("unknown release {text:?}"))
         .with_hint(format!("Supported releases: {}.", known.join(", ")))
@@ -153,7 +129,7 @@ fn unknown_feature_failure(name: &str) -> Failure {
     let names: Vec<&str> = Feature::ALL.iter().map(|feature| feature.name()).collect();
     let failure = Failure::new(Exit::NotFound, format!("unknown feature {name:?}"))
         .with_hint(format!("Features: {METADATA_VERSION}, {}.", names.join(", ")));
-    crate::suggest::with_suggestion(name, names.into_iter(), failure)
+    ottla_admin::suggest::with_suggestion(name, names.into_iter(), failure)
 }
 
 #[cfg(test)]

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
+use ottla_admin::text::format_bytes;
+use ottla_admin::{Exit, Failure};
 use serde::Serialize;
 
 use super::client::fetch_connections;
-use crate::exit::{Exit, Failure};
 use crate::http::HttpArgs;
-use crate::output::{Render, Text, format_bytes};
+use crate::output::{Render, Text};
 use crate::table::Table;
 use crate::terminal::Terminal;
 use crate::units::parse_seconds_up_to;

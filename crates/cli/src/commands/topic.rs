@@ -2,25 +2,20 @@
 
 mod trim;
 
-use std::collections::BTreeMap;
-
 use clap::{Args, Subcommand};
+use ottla_admin::diagnosis::CAPPED_MIN_ISR_ADVICE;
+use ottla_admin::topics::{TopicReport, add_log_offsets, describe_topic, require_topic};
+use ottla_admin::{Exit, Failure};
 use ottla_cli_support::pluralize;
-use ottla_client::{
-    Admin, AlterOp, ConfigAlteration, ConfigResource, NewTopic, OffsetSpec, ResourceType,
-    TopicMetadata,
-};
-use ottla_types::{ErrorCode, Offset, PartitionIndex};
+use ottla_client::{Admin, AlterOp, ConfigAlteration, ConfigResource, NewTopic, ResourceType};
+use ottla_types::ErrorCode;
 use serde::Serialize;
 
 use super::report_failures;
 use super::tier::protect_metadata_topic;
 use crate::args::ConnectionArgs;
 use crate::connect::create_admin;
-use crate::diagnosis::CAPPED_MIN_ISR_ADVICE;
-use crate::exit::{Exit, Failure};
 use crate::output::{Render, TableRow, Text, format_list, format_or_dash};
-use crate::suggest::{is_missing, with_topic_suggestion};
 use crate::table::Table;
 use crate::terminal::Terminal;
 use crate::units::parse_config;
@@ -168,29 +163,6 @@ async fn list_topics(admin: &Admin, internal: bool, terminal: Terminal) -> Resul
     Ok(Exit::Ok)
 }
 
-#[derive(Serialize)]
-struct TopicReport {
-    name: String,
-    id: String,
-    internal: bool,
-    /// `None` if the user may not read them.
-    configs: Option<BTreeMap<String, Option<String>>>,
-    partitions: Vec<PartitionReport>,
-}
-
-#[derive(Serialize)]
-struct PartitionReport {
-    partition: u32,
-    leader: Option<u32>,
-    replicas: Vec<u32>,
-    isr: Vec<u32>,
-    offline: Vec<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    start_offset: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    end_offset: Option<u64>,
-}
-
 impl Render for Vec<TopicReport> {
     fn text(&self, text: &mut Text) {
         for topic in self {
@@ -208,31 +180,30 @@ impl Render for Vec<TopicReport> {
                 text.field(label, format!("{key}={}", value.as_deref().unwrap_or("")));
             }
             text.blank_line();
-            text.table(&topic.table());
+            text.table(&partition_table(topic));
         }
     }
 }
 
-impl TopicReport {
-    fn table(&self) -> Table {
-        let with_offsets = self.partitions.iter().any(|it| it.end_offset.is_some());
-        let mut header = vec!["partition", "leader", "replicas", "isr", "offline"];
-        if with_offsets {
-            header.extend(["start", "end", "records"]);
-        }
-        let mut table = Table::new(&header);
-        for it in &self.partitions {
-            let mut cells = vec![it.partition.to_string(), format_or_dash(it.leader)];
-            cells.extend([&it.replicas, &it.isr, &it.offline].map(|ids| format_list(ids)));
-            if with_offsets {
-                let count = it.end_offset.zip(it.start_offset);
-                let count = count.map(|(end, start)| end.saturating_sub(start));
-                cells.extend([it.start_offset, it.end_offset, count].map(format_or_dash));
-            }
-            table.row(cells);
-        }
-        table
+fn partition_table(topic: &TopicReport) -> Table {
+    let with_offsets = topic.partitions.iter().any(|it| it.end_offset.is_some());
+    let mut header = vec!["partition", "leader", "replicas", "isr", "offline"];
+    if with_offsets {
+        header.extend(["start", "end", "records"]);
     }
+
+    let mut table = Table::new(&header);
+    for it in &topic.partitions {
+        let mut cells = vec![it.partition.to_string(), format_or_dash(it.leader)];
+        cells.extend([&it.replicas, &it.isr, &it.offline].map(|ids| format_list(ids)));
+        if with_offsets {
+            let count = it.end_offset.zip(it.start_offset);
+            let count = count.map(|(end, start)| end.saturating_sub(start));
+            cells.extend([it.start_offset, it.end_offset, count].map(format_or_dash));
+        }
+        table.row(cells);
+    }
+    table
 }
 
 async fn describe(
@@ -244,7 +215,7 @@ async fn describe(
     let mut found = Vec::new();
     let mut failures = Vec::new();
     for name in names {
-        match describe_topic(admin, name, offsets, terminal).await {
+        match fetch_report(admin, name, offsets, terminal).await {
             Ok(topic) => found.push(topic),
             Err(failure) => failures.push(failure),
         }
@@ -255,106 +226,17 @@ async fn describe(
     Ok(report_failures(terminal, names.len(), failures))
 }
 
-/// The configs that are set on the topic; `None`, after a warning, if the user may not read them.
-async fn config_overrides(
-    admin: &Admin,
-    name: &str,
-    terminal: Terminal,
-) -> Result<Option<BTreeMap<String, Option<String>>>, Failure> {
-    let resource = ConfigResource::new(ResourceType::Topic, name);
-    let configs = match admin.describe_configs(&resource, None, false).await {
-        Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
-            terminal.warn(format!("showing the configs requires DescribeConfigs on topic {name}"));
-            return Ok(None);
-        }
-        configs => configs?,
-    };
-
-    let overrides =
-        configs.into_iter().filter(|entry| entry.source == ottla_client::ConfigSource::Topic);
-    Ok(Some(overrides.map(|entry| (entry.name, entry.value)).collect()))
-}
-
-async fn describe_topic(
+async fn fetch_report(
     admin: &Admin,
     name: &str,
     offsets: bool,
     terminal: Terminal,
 ) -> Result<TopicReport, Failure> {
-    let topic = require_topic(admin, name).await?;
-    let configs = config_overrides(admin, name, terminal).await?;
-
-    let ids = |nodes: &[ottla_types::NodeId]| nodes.iter().map(|id| id.0).collect();
-    let mut partitions: Vec<_> = topic
-        .partitions
-        .iter()
-        .map(|it| PartitionReport {
-            partition: it.index.0,
-            leader: it.leader.map(|id| id.0),
-            replicas: ids(&it.replicas),
-            isr: ids(&it.isr),
-            offline: ids(&it.offline),
-            start_offset: None,
-            end_offset: None,
-        })
-        .collect();
-
+    let mut topic = describe_topic(admin, name, &terminal).await?;
     if offsets {
-        let indexes: Vec<_> = topic.partitions.iter().map(|it| it.index).collect();
-        let starts = admin.list_offsets(name, &indexes, OffsetSpec::Earliest).await?;
-        let ends = admin.list_offsets(name, &indexes, OffsetSpec::Latest).await?;
-        for it in &mut partitions {
-            let index = PartitionIndex(it.partition);
-            let offset_in = |all: &BTreeMap<PartitionIndex, Result<ottla_client::OffsetAt, _>>| {
-                all.get(&index).and_then(|found| found.as_ref().ok()?.offset).map(|o: Offset| o.0)
-            };
-            it.start_offset = offset_in(&starts);
-            it.end_offset = offset_in(&ends);
-        }
+        add_log_offsets(admin, &mut topic).await?;
     }
-
-    Ok(TopicReport {
-        name: name.to_owned(),
-        id: topic.id.to_string(),
-        internal: topic.internal,
-        configs,
-        partitions,
-    })
-}
-
-/// Fetches a topic's metadata; if the topic does not exist, the failure suggests a similar name.
-///
-/// # Errors
-/// Also fails if the user is not authorized to describe the topic, or no broker responds.
-pub async fn require_topic(admin: &Admin, name: &str) -> Result<TopicMetadata, Failure> {
-    match admin.client().refreshed_topic(name, false).await {
-        Ok(topic) => Ok(topic),
-        Err(error) => {
-            let is_unknown = is_missing(error.code());
-            let mut failure = Failure::from(error);
-            if is_unknown {
-                failure.message = format!("topic {name} does not exist");
-                failure = with_topic_suggestion(admin.client(), name, failure).await;
-            }
-            Err(failure)
-        }
-    }
-}
-
-/// The requested partitions of the topic, or all of them if `requested` is empty. Fails if one does not exist.
-pub(crate) fn requested_partitions(
-    topic: &TopicMetadata,
-    requested: &[u32],
-) -> Result<Vec<PartitionIndex>, Failure> {
-    let all: Vec<PartitionIndex> = topic.partitions.iter().map(|it| it.index).collect();
-    if let Some(missing) = requested.iter().find(|it| !all.contains(&PartitionIndex(**it))) {
-        let count = pluralize(all.len(), "partition");
-        let message = format!("topic {} has no partition {missing}: it has {count}", topic.name);
-        return Err(
-            Failure::new(Exit::NotFound, message).with_hint("Partitions are numbered from 0.")
-        );
-    }
-    Ok(all.into_iter().filter(|it| requested.is_empty() || requested.contains(&it.0)).collect())
+    Ok(topic)
 }
 
 #[derive(Serialize)]
@@ -486,6 +368,7 @@ async fn alter(admin: &Admin, args: &AlterArgs, terminal: Terminal) -> Result<Ex
             "nothing to alter: specify --partitions, --config or --delete-config",
         ));
     }
+
     let topic = require_topic(admin, &args.topic).await?;
     let removes_records = |it: &ConfigAlteration| {
         (it.name.starts_with("retention.") || it.name == "cleanup.policy")
@@ -494,6 +377,7 @@ async fn alter(admin: &Admin, args: &AlterArgs, terminal: Terminal) -> Result<Ex
     if args.partitions.is_some() || changes.iter().any(removes_records) {
         protect_metadata_topic(admin, &args.topic, terminal).await?;
     }
+
     let would = if args.dry_run { "would be " } else { "" };
     let resource = ConfigResource::new(ResourceType::Topic, args.topic.as_str());
 
@@ -510,6 +394,7 @@ async fn alter(admin: &Admin, args: &AlterArgs, terminal: Terminal) -> Result<Ex
             pluralize(count, "partition")
         ));
     }
+
     if !changes.is_empty() {
         admin.alter_configs(&resource, &changes, args.dry_run).await?;
         terminal.info(format!(

@@ -3,6 +3,7 @@
 use std::io::{BufRead as _, IsTerminal as _, Read as _};
 
 use clap::{Args, Subcommand, ValueEnum};
+use ottla_admin::{Exit, Failure};
 use ottla_cli_support::decode_text;
 use ottla_client::{Admin, Login, ScramAlteration, ScramMechanism};
 use ottla_types::Secret;
@@ -10,7 +11,6 @@ use serde::Serialize;
 
 use crate::args::ConnectionArgs;
 use crate::connect::create_admin;
-use crate::exit::{Exit, Failure};
 use crate::output::TableRow;
 use crate::terminal::Terminal;
 
@@ -177,7 +177,7 @@ async fn set_password(
     terminal: Terminal,
 ) -> Result<(), Failure> {
     let password = match terminal.is_embedded() {
-        true => crate::embedded::password().unwrap_or_default(),
+        true => crate::capture::password().unwrap_or_default(),
         false => read_password(user)?,
     };
     if password.expose().is_empty() {

@@ -1,8 +1,8 @@
 //! `ottla version`.
 
+use ottla_admin::{Exit, Failure};
 use serde::Serialize;
 
-use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text};
 use crate::terminal::Terminal;
 

@@ -2,13 +2,13 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use ottla_admin::{Exit, Failure};
 use ottla_client::{Admin, ConfigResource, HostPort, Node, ResourceType};
 
 use super::HttpArgs;
 use crate::args::{ConnectionArgs, Origin};
 use crate::client_config::profiles::Profiles;
 use crate::connect::create_admin;
-use crate::exit::{Exit, Failure};
 use crate::terminal::Terminal;
 
 const LISTENER_KEY: &str = "ottla.http.listener";

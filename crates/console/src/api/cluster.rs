@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use ottla_cli::Failure;
+use ottla_admin::Failure;
 use ottla_client::{BrokerError, Client, ClientError, ConfigResource, Node, Request, ResourceType};
 use ottla_codec::Str;
 use ottla_protocol::describe_log_dirs_request::DescribableLogDirTopic;

@@ -1,6 +1,7 @@
 //! Runs `ottla` commands for the page: at once, or as a session's background job.
 
-use ottla_cli::{EmbeddedCommand, Exit, Failure, SharedOutput};
+use ottla_admin::{Exit, Failure};
+use ottla_cli::{EmbeddedCommand, SharedOutput};
 use ottla_client::{Admin, Client};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -64,16 +65,6 @@ pub(super) async fn run(
         return Err(output.errors.swap_remove(0).into());
     }
     Ok(json!(output))
-}
-
-/// Runs a command that only reads, and returns its result.
-pub(super) async fn query(admin: Admin, words: &[&str]) -> ApiResult {
-    let command = EmbeddedCommand::parse(&Vec::from_iter(words.iter().map(|it| (*it).to_owned())))?;
-    assert!(!command.changes_cluster(), "a query must not change the cluster");
-    let output = SharedOutput::default();
-    command.run(admin, None, output.clone()).await;
-    let output = output.with(std::mem::take);
-    output.errors.into_iter().next().map_or(Ok(output.result), |failure| Err(failure.into()))
 }
 
 pub(super) fn start_job(

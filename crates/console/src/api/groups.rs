@@ -5,17 +5,17 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_cli::Failure;
+use ottla_admin::Failure;
+use ottla_admin::groups::{GroupReport, OffsetRow, describe_group};
 use ottla_cli_support::leader_requests::list_offsets;
 use ottla_client::{Admin, ClientError, GroupListing, OffsetSpec};
 use ottla_types::{Offset, PartitionIndex};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use super::commands::query;
 use super::status::group_page;
 use super::topics::offset_of;
 use super::{ApiResult, now_ms};
@@ -49,15 +49,34 @@ struct LagHistory {
     viewed_at: Instant,
     samples: VecDeque<Sample>,
     /// The committed offsets that had lag in the last sample.
-    positions: HashMap<Position, Sighting>,
+    positions: HashMap<Position, PositionTimes>,
 }
 
 #[derive(Clone, Copy)]
-struct Sighting {
+struct PositionTimes {
     /// When the group was first seen at this position with lag.
     since_ms: i64,
     /// The timestamp of the record there; a stuck consumer's record is then fetched only once.
     timestamp: Option<i64>,
+}
+
+/// A group's offsets in one partition, with the age of its lag.
+#[derive(Serialize)]
+struct TimedRow {
+    #[serde(flatten)]
+    offsets: OffsetRow,
+    /// How long the group has been seen at this position with lag.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stalled_seconds: Option<u64>,
+    /// The age of the record at that position.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lag_seconds: Option<u64>,
+}
+
+impl TimedRow {
+    fn new(offsets: OffsetRow) -> Self {
+        Self { offsets, stalled_seconds: None, lag_seconds: None }
+    }
 }
 
 /// The time, the lag in records, and the age of the oldest unconsumed record in seconds; each if it is known.
@@ -76,11 +95,6 @@ pub(super) struct LagsRequest {
 #[derive(Deserialize)]
 pub(super) struct TopicsRequest {
     topics: Vec<String>,
-}
-
-async fn describe_group(admin: Admin, id: &str) -> ApiResult {
-    let mut groups = query(admin, &["group", "describe", "--", id]).await?;
-    Ok(groups.get_mut(0).map(Value::take).unwrap_or_default())
 }
 
 pub(super) async fn describe(
@@ -110,70 +124,78 @@ async fn coordinator_samples(session: &Caller<'_>, id: &str) -> Vec<Sample> {
     samples.into_iter().map(|(at_ms, lag)| (at_ms, lag, None)).collect()
 }
 
-/// Describes a group, adds `lag_seconds` and `stalled_seconds` to its partitions, and records a sample.
-async fn sample(console: &Console, session: &Caller<'_>, id: &str, is_viewed: bool) -> ApiResult {
-    let mut group = describe_group(session.admin(), id).await?;
-    let known = session
-        .lag_histories
-        .lock()
-        .groups
-        .get(id)
-        .map(|it| it.positions.clone())
-        .unwrap_or_default();
-    let mut positions = HashMap::new();
-    let deadline = Instant::now() + TIMING_TIMEOUT;
-    let total = group.get("total_lag").and_then(Value::as_u64);
-    let lag_of = |row: &Value| row.get("lag").and_then(Value::as_u64);
+/// Describes a group with the age of its lag, and records a sample.
+async fn sample(
+    console: &Console,
+    session: &Caller<'_>,
+    id: &str,
+    is_viewed: bool,
+) -> Result<GroupReport<TimedRow>, Failure> {
+    let group = describe_group(&session.admin(), id).await?;
+    let mut group = group.map_offsets(TimedRow::new);
 
-    // This includes the partitions whose lag is unknown.
-    let rows = group.get_mut("offsets").and_then(Value::as_array_mut).into_iter().flatten();
-    let mut lagging = Vec::from_iter(rows.filter(|row| lag_of(row) != Some(0)));
-    lagging.sort_by_key(|row| Reverse(lag_of(row)));
+    let known = session.lag_histories.lock().positions(id);
+    let positions = time_lag(console, session, &mut group.offsets, &known).await;
 
-    let mut max_seconds = (total == Some(0)).then_some(0);
-    for (rank, row) in lagging.into_iter().take(TRACKED_PARTITIONS_MAX).enumerate() {
-        let has_lag = lag_of(row).is_some();
-        let Some((position, fields)) = position_of(row).zip(row.as_object_mut()) else { continue };
-        let mut seen = known
-            .get(&position)
-            .copied()
-            .unwrap_or_else(|| Sighting { since_ms: now_ms(), timestamp: None });
-        if has_lag
-            && seen.timestamp.is_none()
-            && rank < TIMED_PARTITIONS_MAX
-            && Instant::now() < deadline
-        {
-            // Without permission to read the topic, or if the record is deleted, the lag in seconds is unknown.
-            let reader = session.reader();
-            seen.timestamp = timeout_at(deadline, timestamp_at(&console.scans, &reader, &position))
-                .await
-                .ok()
-                .flatten();
-        }
-        let age = |millis: i64| now_ms().saturating_sub(millis).max(0).unsigned_abs() / 1000;
-        fields.insert("stalled_seconds".to_owned(), json!(age(seen.since_ms)));
-        if let Some(seconds) = seen.timestamp.map(age) {
-            fields.insert("lag_seconds".to_owned(), json!(seconds));
-            max_seconds = max_seconds.max(Some(seconds));
-        }
-        positions.insert(position, seen);
-    }
+    let caught_up = (group.total_lag == Some(0)).then_some(0);
+    let max_seconds = group.offsets.iter().filter_map(|row| row.lag_seconds).max().or(caught_up);
 
-    session.lag_histories.lock().record(id, is_viewed, (now_ms(), total, max_seconds), positions);
+    let sample = (now_ms(), group.total_lag, max_seconds);
+    session.lag_histories.lock().record(id, is_viewed, sample, positions);
     Ok(group)
 }
 
+/// Sets the times of the rows with lag, and returns their positions. `known` has those of the previous sample.
+async fn time_lag(
+    console: &Console,
+    session: &Caller<'_>,
+    rows: &mut [TimedRow],
+    known: &HashMap<Position, PositionTimes>,
+) -> HashMap<Position, PositionTimes> {
+    let deadline = Instant::now() + TIMING_TIMEOUT;
+    let mut positions = HashMap::new();
+
+    // This includes the partitions whose lag is unknown.
+    let mut lagging = Vec::from_iter(rows.iter_mut().filter(|row| row.offsets.lag != Some(0)));
+    lagging.sort_by_key(|row| Reverse(row.offsets.lag));
+
+    for (rank, row) in lagging.into_iter().take(TRACKED_PARTITIONS_MAX).enumerate() {
+        let Some(position) = position_of(&row.offsets) else { continue };
+        let mut times = known
+            .get(&position)
+            .copied()
+            .unwrap_or_else(|| PositionTimes { since_ms: now_ms(), timestamp: None });
+
+        let needs_timestamp = row.offsets.lag.is_some() && times.timestamp.is_none();
+        if needs_timestamp && rank < TIMED_PARTITIONS_MAX && Instant::now() < deadline {
+            // Without permission to read the topic, or if the record is deleted, the lag in seconds is unknown.
+            let reader = session.reader();
+            let fetch = timestamp_at(&console.scans, &reader, &position);
+            times.timestamp = timeout_at(deadline, fetch).await.ok().flatten();
+        }
+
+        row.stalled_seconds = Some(seconds_since(times.since_ms));
+        row.lag_seconds = times.timestamp.map(seconds_since);
+        positions.insert(position, times);
+    }
+    positions
+}
+
+fn seconds_since(millis: i64) -> u64 {
+    now_ms().saturating_sub(millis).max(0).unsigned_abs() / 1000
+}
+
 /// The committed offset or, without one, the log start offset.
-fn position_of(row: &Value) -> Option<Position> {
-    let partition = u32::try_from(row.get("partition")?.as_u64()?).ok()?;
-    Some((
-        row.get("topic")?.as_str()?.to_owned(),
-        PartitionIndex(partition),
-        Offset(["committed", "start"].into_iter().find_map(|name| row.get(name)?.as_u64())?),
-    ))
+fn position_of(row: &OffsetRow) -> Option<Position> {
+    let offset = row.committed.or(row.start)?;
+    Some((row.topic.clone(), PartitionIndex(row.partition), Offset(offset)))
 }
 
 impl LagHistories {
+    fn positions(&self, id: &str) -> HashMap<Position, PositionTimes> {
+        self.groups.get(id).map(|history| history.positions.clone()).unwrap_or_default()
+    }
+
     fn prepend(&mut self, id: &str, earlier: Vec<Sample>) {
         let Some(LagHistory { samples, .. }) = self.groups.get_mut(id) else { return };
 
@@ -190,7 +212,7 @@ impl LagHistories {
         id: &str,
         is_viewed: bool,
         sample: Sample,
-        positions: HashMap<Position, Sighting>,
+        positions: HashMap<Position, PositionTimes>,
     ) {
         let now = Instant::now();
         if is_viewed {
@@ -268,12 +290,14 @@ pub(super) async fn lags(session: &Caller<'_>, request: LagsRequest) -> Value {
     let summarize = |id: String| {
         let admin = admin.clone();
         async move {
-            match Box::pin(describe_group(admin, &id)).await {
-                Ok(group) => {
-                    let members = group.get("members").and_then(Value::as_array).map(Vec::len);
-                    json!({"id": id, "members": members, "lag": group.get("total_lag"), "knownLag": group.get("known_lag")})
-                }
-                Err(error) => json!({"id": id, "error": error.failure.message}),
+            match describe_group(&admin, &id).await {
+                Ok(group) => json!({
+                    "id": id,
+                    "members": group.members.len(),
+                    "lag": group.total_lag,
+                    "knownLag": group.known_lag,
+                }),
+                Err(failure) => json!({"id": id, "error": failure.message}),
             }
         }
     };

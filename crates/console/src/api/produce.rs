@@ -1,6 +1,8 @@
 //! Produces a new record, or sends existing records again.
 
-use ottla_cli::{Exit, Failure, parse_json_record, require_topic};
+use ottla_admin::topics::require_topic;
+use ottla_admin::{Exit, Failure};
+use ottla_cli::parse_json_record;
 use ottla_client::{Acknowledged, ClientError, OutgoingRecord, Producer, ProducerOptions};
 use ottla_types::{ErrorCode, PartitionIndex};
 use serde::Deserialize;

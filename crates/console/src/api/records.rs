@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use ottla_cli::{Exit, Failure, require_topic};
+use ottla_admin::topics::require_topic;
+use ottla_admin::{Exit, Failure};
 use ottla_cli_support::leader_requests::list_offsets;
 use ottla_client::{Client, ConsumedRecord, OffsetSpec, TopicMetadata};
 use ottla_types::{Offset, PartitionIndex, Timestamp};

@@ -1,6 +1,6 @@
 //! Reads the `ottla.status.*` pseudo-configs. Kafka brokers have none, and their page is null.
 
-use ottla_cli::{Exit, Failure};
+use ottla_admin::{Exit, Failure};
 use ottla_client::{BrokerError, ResourceType};
 use ottla_codec::Str;
 use ottla_protocol::describe_configs_request::DescribeConfigsResource;

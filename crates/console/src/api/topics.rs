@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use ottla_cli::{Failure, require_topic};
+use ottla_admin::Failure;
+use ottla_admin::topics::require_topic;
 use ottla_cli_support::leader_requests::{PartitionResults, list_offsets};
 use ottla_client::{OffsetSpec, TopicMetadata};
 use ottla_codec::Str;

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use ottla_cli::Failure;
+use ottla_admin::Failure;
 use ottla_client::{Admin, Client, ClientError, ConsumedRecord, FetchedBatch, OffsetSpec};
 use ottla_types::{ErrorCode, Offset, PartitionIndex};
 use serde_json::Value;

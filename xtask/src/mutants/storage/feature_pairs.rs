@@ -377,7 +377,7 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
     StorageMutant {
         name: "restored records expire under a shorter default retention",
         switches: &[SwitchableMutation {
-            file: "cli/src/commands/tier/restore/plan.rs",
+            file: "admin/src/tier/restore/plan.rs",
             find: "let mut configs = if is_tiered",
             replace: "$found && !$on",
         }],

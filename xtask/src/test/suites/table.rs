@@ -262,6 +262,7 @@ pub(crate) const SUITES: &[Suite] = &[
         ],
         peers: &["java", "kafka-4.4", "minio"],
         paths: &[
+            "crates/admin/",
             "crates/cli",
             "crates/kafka-tools/",
             "docs/concepts/basics.md",
@@ -359,6 +360,7 @@ pub(crate) const SUITES: &[Suite] = &[
         ],
         peers: &["aiven", "java"],
         paths: &[
+            "crates/admin/src/migrate",
             "crates/cli/src/commands/migrate",
             "crates/metadata-service/",
             "crates/quorum/",

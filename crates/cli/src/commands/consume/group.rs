@@ -1,10 +1,10 @@
 //! Joining a consumer group, and the client configs that apply only to some members.
 
+use ottla_admin::Failure;
 use ottla_client::{Admin, GroupConsumer, GroupProtocol, Settings};
 
 use super::subscription::Subscription;
 use crate::client_config::Properties;
-use crate::exit::Failure;
 use crate::terminal::Terminal;
 
 const REMOTE_ASSIGNOR: &str = "group.remote.assignor";

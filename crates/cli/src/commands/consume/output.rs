@@ -2,12 +2,12 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use ottla_admin::{Exit, Failure};
 use ottla_client::ConsumedRecord;
 use serde::Serialize;
 
-use crate::args::OutputFormat;
-use crate::exit::{Exit, Failure};
 use crate::format::RecordFormat;
+use crate::output::OutputFormat;
 use crate::terminal::Terminal;
 
 pub(super) struct Printer {

@@ -1,6 +1,7 @@
 //! The syntax of `--offset`: a start position, and optionally an end position after a colon.
 
-use crate::exit::Failure;
+use ottla_admin::Failure;
+
 use crate::units::{Time, parse_duration};
 
 /// A position in each partition.

@@ -1,6 +1,8 @@
 //! Consuming as a share group member: each record is acknowledged after it is printed.
 
 use clap::ValueEnum;
+use ottla_admin::suggest::is_missing;
+use ottla_admin::{Exit, Failure};
 use ottla_cli_support::EnforcedSignals;
 use ottla_cli_support::offset_reset::{LeaderlessPolicy, lookup_offsets};
 use ottla_client::{Acknowledgement, Admin, ClientError, OffsetSpec, ShareConsumer, ShareOptions};
@@ -9,8 +11,6 @@ use super::output::Printer;
 use super::subscription::Subscription;
 use super::waits::{IdleTimer, find_missing_topic};
 use super::{ConsumeArgs, POLL_TIMEOUT};
-use crate::exit::{Exit, Failure};
-use crate::suggest::is_missing;
 use crate::terminal::Terminal;
 
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]

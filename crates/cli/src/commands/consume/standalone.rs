@@ -3,6 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
+use ottla_admin::suggest::is_missing;
+use ottla_admin::text::format_time;
+use ottla_admin::topics::requested_partitions;
+use ottla_admin::{Exit, Failure};
 use ottla_cli_support::offset_reset::{LeaderlessPolicy, PartitionOffsets, lookup_offsets};
 use ottla_client::{
     Admin, ClientError, ConsumedRecord, Consumer, ConsumerOptions, OffsetSpec, TopicMetadata,
@@ -12,11 +16,8 @@ use ottla_types::{Offset, PartitionIndex};
 use super::POLL_TIMEOUT;
 use super::range::{OffsetRange, Position};
 use super::subscription::Subscription;
-use crate::commands::topic::requested_partitions;
-use crate::exit::{Exit, Failure};
-use crate::suggest::is_missing;
 use crate::terminal::Terminal;
-use crate::units::{Time, format_time};
+use crate::units::Time;
 
 type Partition = (String, PartitionIndex);
 

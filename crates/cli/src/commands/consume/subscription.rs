@@ -1,12 +1,12 @@
 //! The topics to consume, by name or by pattern.
 
+use ottla_admin::topics::require_topic;
+use ottla_admin::{Exit, Failure};
 use ottla_client::{Admin, Client, ClientError, TopicMetadata};
 use ottla_pattern::Dialect;
 use regex::Regex;
 
 use super::ConsumeArgs;
-use crate::commands::topic::require_topic;
-use crate::exit::{Exit, Failure};
 
 pub(super) struct Subscription {
     /// The topics that exist when the command starts.

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use ottla_admin::{Exit, Failure};
 use serde::Serialize;
 
 use super::alerts::{Alert, AlertGroup, Severity};
-use crate::exit::{Exit, Failure};
 
 #[derive(Serialize)]
 struct RulesFile {

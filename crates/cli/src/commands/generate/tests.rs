@@ -8,7 +8,7 @@ use clap::error::ErrorKind;
 use super::dashboard::Panel;
 use super::expression::Expression;
 use super::{alerts, dashboards, grafana, rules};
-use crate::args::Cli;
+use crate::cli::Cli;
 
 fn docs_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs")

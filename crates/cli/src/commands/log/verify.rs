@@ -1,25 +1,14 @@
-//! `ottla log verify`: verifies all batches of partitions, and checks indexes and snapshots against them.
+//! `ottla log verify`: reports the corruption in partitions.
 
-use std::collections::BTreeMap;
-use std::ops::ControlFlow;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::PathBuf;
 
 use clap::Args;
+use ottla_admin::log::{FindingRow, PartitionReport, verify_directories};
+use ottla_admin::text::format_bytes;
+use ottla_admin::{Exit, Failure};
 use ottla_cli_support::pluralize;
-use ottla_log::format::META_PROPERTIES_FILE;
-use ottla_log::{
-    DirectoryError, Finding, LogDirectory, Offsets, Problem, Remedy, Storage as _,
-    StorageFile as _, VerificationReport, unclean_recovery_points, verify_unflushed,
-};
-use ottla_record::batch_len;
-use ottla_record::format::PREFIX_LEN;
-use ottla_types::{Offset, TopicPartition};
-use serde::Serialize;
 
-use super::overlay::OverlayStorage;
-use crate::exit::{Exit, Failure};
-use crate::output::{Render, Text, format_bytes};
+use crate::output::{Render, Text};
 use crate::terminal::Terminal;
 
 /// Arguments of `ottla log verify`.
@@ -32,230 +21,24 @@ pub(crate) struct VerifyArgs {
 
 /// Prints one line per partition, followed by any corruption found.
 pub(super) fn run(args: &VerifyArgs, terminal: Terminal) -> Result<Exit, Failure> {
-    let storage = Arc::new(OverlayStorage::default());
-    let mut partitions = Vec::new();
-    let mut are_journals_replayed = true;
-
-    for dir in &args.dirs {
-        let dir = std::path::absolute(dir)?;
-        let own_bytes = segment_bytes(&dir).map_err(|error| io_failure(&dir, error))?;
-
-        let log_dir = if own_bytes.is_some() { dir.parent() } else { Some(dir.as_path()) };
-        are_journals_replayed &= replay_journal_or_warn(&storage, log_dir, terminal);
-
-        match own_bytes {
-            Some(bytes) => partitions.push((dir, bytes)),
-            None => partitions.extend(find_partitions(&dir)?),
-        }
-    }
-
-    let total = partitions.iter().map(|(_, bytes)| bytes).sum();
-    let bar = terminal.byte_progress_bar(total);
-    let mut corrupt = 0;
-    let mut reports = Vec::new();
-    let mut checkpoints = BTreeMap::new();
-    for (dir, _) in &partitions {
-        let mut on_progress = |read| {
-            bar.inc(read as u64);
-            ControlFlow::Continue(())
-        };
-        let point = recovery_point(&storage, dir, &mut checkpoints)
-            .map_err(|error| io_failure(dir, error))?;
-        let verified = verify_unflushed(&*storage, dir, point, &mut on_progress)
-            .map_err(|error| io_failure(dir, error))?;
-
-        // A copy outside a log directory lacks the clean-shutdown marker too, but shows no crash.
-        let is_unclean = point.is_some() && dir.with_file_name(META_PROPERTIES_FILE).exists();
-        let mut report = PartitionReport::new(dir, &verified);
-
-        // A power loss tears the uncommitted records of every partition that was being synced.
-        if let [finding] = verified.findings.as_slice()
-            && is_unclean
-            && are_journals_replayed
-            && is_incomplete_batch(&storage, finding).map_err(|error| io_failure(dir, error))?
-        {
-            report.corrupt = false;
-        }
-
-        corrupt += usize::from(report.corrupt);
-        reports.push(report);
-    }
-    bar.finish_and_clear();
+    let reports = verify_directories(&args.dirs, &terminal)?;
     terminal.print(&reports)?;
+
+    let corrupt = reports.iter().filter(|report| report.corrupt).count();
     if corrupt == 0 {
         return Ok(Exit::Ok);
     }
+
     let verb = if corrupt == 1 { "is" } else { "are" };
-    let message =
-        format!("{corrupt} of {} {verb} corrupt", pluralize(partitions.len(), "partition"));
+    let message = format!("{corrupt} of {} {verb} corrupt", pluralize(reports.len(), "partition"));
     Err(Failure::new(Exit::Unhealthy, message)
         .with_hint("Run `ottla log repair --dry-run DIR` to see what can be repaired."))
-}
-
-/// A partition's recovery point; `None` after a clean shutdown. `checkpoints` caches each log directory's checkpoint.
-fn recovery_point(
-    storage: &OverlayStorage,
-    dir: &Path,
-    checkpoints: &mut BTreeMap<PathBuf, Option<Offsets>>,
-) -> std::io::Result<Option<Offset>> {
-    let log_dir = dir.parent().unwrap_or(dir);
-    if !checkpoints.contains_key(log_dir) {
-        checkpoints.insert(log_dir.to_owned(), unclean_recovery_points(storage, log_dir)?);
-    }
-    let partition = TopicPartition::parse(&base_name(dir));
-    let offsets = checkpoints.get(log_dir).and_then(Option::as_ref);
-    Ok(offsets.map(|all| partition.and_then(|it| all.get(&it).copied()).unwrap_or_default()))
-}
-
-/// Whether the segment ends within a batch after the recovery point. A whole batch with a wrong checksum does not count.
-fn is_incomplete_batch(storage: &OverlayStorage, finding: &Finding) -> std::io::Result<bool> {
-    let Problem::TornTail { bytes, .. } = finding.problem else { return Ok(false) };
-
-    let mut prefix = [0; PREFIX_LEN];
-    storage.open(&finding.path)?.read_at(&mut prefix, finding.position)?;
-
-    let is_cut_short = |len: usize| len as u64 > bytes;
-    Ok(is_cut_short(PREFIX_LEN) || batch_len(&prefix).is_ok_and(is_cut_short))
-}
-
-/// The partition directories directly under `dir`, each with its total segment size in bytes.
-fn find_partitions(dir: &Path) -> Result<Vec<(PathBuf, u64)>, Failure> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(dir)? {
-        let path = entry?.path();
-        let name = path.as_os_str().as_encoded_bytes();
-        // The broker may have removed some files of a deleted replica already.
-        if !name.ends_with(ottla_log::format::DELETE_DIR_SUFFIX.as_bytes())
-            && path.is_dir()
-            && let Some(bytes) = segment_bytes(&path)?
-        {
-            found.push((path, bytes));
-        }
-    }
-    found.sort();
-    match found.is_empty() {
-        true => {
-            Err(Failure::new(Exit::NotFound, format!("no partitions found in {}", dir.display()))
-                .with_hint(
-                    "Specify a partition directory, such as `data/orders-0`, or a log directory.",
-                ))
-        }
-        false => Ok(found),
-    }
-}
-
-/// Total size of a directory's `.log` files; `None` if it has none.
-pub(super) fn segment_bytes(dir: &Path) -> std::io::Result<Option<u64>> {
-    let mut sum = None;
-    for entry in std::fs::read_dir(dir)? {
-        let entry = entry?;
-        if entry.path().extension().is_some_and(|suffix| suffix == "log") {
-            *sum.get_or_insert(0) += entry.metadata()?.len();
-        }
-    }
-    Ok(sum)
-}
-
-/// Opens and closes the log directory, which replays the journal of a crashed node. Warns if that is not possible, and
-/// returns false if records may then be missing.
-fn replay_journal_or_warn(
-    storage: &Arc<OverlayStorage>,
-    parent: Option<&Path>,
-    terminal: Terminal,
-) -> bool {
-    let Some(parent) = parent.filter(|parent| parent.join(ottla_log::format::LOCK_FILE).exists())
-    else {
-        return false;
-    };
-
-    match LogDirectory::open(storage.clone(), parent) {
-        Ok(directory) => directory.quarantined().is_empty(),
-        Err(DirectoryError::Locked(_)) => {
-            terminal.warn(
-                "A running node is using this directory; a log that is being written or compacted may appear corrupt.",
-            );
-            true
-        }
-        Err(error) => {
-            terminal.warn(format!(
-                "Cannot replay the journal ({error}); after a crash, records that are only in the journal appear lost."
-            ));
-            false
-        }
-    }
-}
-
-fn io_failure(dir: &Path, error: std::io::Error) -> Failure {
-    let exit = match error.kind() {
-        std::io::ErrorKind::NotFound => Exit::NotFound,
-        std::io::ErrorKind::PermissionDenied => Exit::Denied,
-        _ => Exit::Failed,
-    };
-    Failure::new(exit, format!("{}: {error}", dir.display()))
 }
 
 impl Render for Vec<PartitionReport> {
     fn text(&self, text: &mut Text) {
         self.iter().for_each(|report| report.text(text));
     }
-}
-
-#[derive(Serialize)]
-pub(super) struct PartitionReport {
-    partition: String,
-    segments: u64,
-    batches: u64,
-    bytes: u64,
-    /// Preallocated bytes after the last batch.
-    preallocated: u64,
-    findings: Vec<FindingRow>,
-    first_corrupt_offset: Option<u64>,
-    corrupt: bool,
-}
-
-#[derive(Serialize)]
-struct FindingRow {
-    file: String,
-    position: u64,
-    problem: String,
-    remedy: &'static str,
-}
-
-impl PartitionReport {
-    pub(super) fn new(dir: &Path, verified: &VerificationReport) -> Self {
-        let VerificationReport { segments, batches, bytes, reserved, findings, .. } = verified;
-        Self {
-            partition: base_name(dir),
-            segments: *segments,
-            batches: *batches,
-            bytes: *bytes,
-            preallocated: *reserved,
-            findings: findings.iter().map(FindingRow::new).collect(),
-            first_corrupt_offset: verified.first_corrupt_offset.map(|offset| offset.0),
-            corrupt: !findings.is_empty(),
-        }
-    }
-}
-
-impl FindingRow {
-    fn new(finding: &Finding) -> Self {
-        Self {
-            file: base_name(&finding.path),
-            position: finding.position,
-            problem: finding.problem.to_string(),
-            remedy: match finding.problem.remedy() {
-                Remedy::CutOff => "the next startup truncates it and saves the bytes in a file",
-                Remedy::Rebuild => "`ottla log index rebuild` rebuilds it from the batches",
-                Remedy::Replica => {
-                    "the records are lost on this replica; another replica may have them"
-                }
-            },
-        }
-    }
-}
-
-fn base_name(path: &Path) -> String {
-    path.file_name().unwrap_or(path.as_os_str()).to_string_lossy().into_owned()
 }
 
 impl Render for PartitionReport {

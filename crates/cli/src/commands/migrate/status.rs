@@ -1,40 +1,12 @@
-//! `ottla migrate status`: what each node runs, and whether the cluster can go back to Kafka.
+//! The text form of `ottla migrate status`: what each node runs, and whether the cluster can go back to Kafka.
 
+use ottla_admin::diagnosis::{LEADERLESS_ADVICE, MIXED_BROKERS_ADVICE, MIXED_QUORUM_ADVICE};
+use ottla_admin::migrate::{NodeRow, PendingStep, Software, Status};
 use ottla_cli_support::pluralize;
-use serde::Serialize;
 
-use super::StateArgs;
-use super::inventory::{Inventory, Software, SurveyedNode, Surveyor};
-use super::obstacles::{self, Obstacle, Severity};
-use super::state::{PendingStep, State};
-use crate::diagnosis::{LEADERLESS_ADVICE, MIXED_BROKERS_ADVICE, MIXED_QUORUM_ADVICE};
-use crate::exit::{Exit, Failure};
+use super::plan::render_obstacle;
 use crate::output::{Render, Text, format_or_dash};
 use crate::table::Table;
-use crate::terminal::Terminal;
-
-#[derive(Serialize)]
-struct NodeRow {
-    id: u32,
-    roles: &'static str,
-    software: Option<Software>,
-    /// What it ran when it last responded.
-    last_software: Option<Software>,
-    /// `leader`, `voter`, or `standby` for a voter that only follows a leader of the other software.
-    quorum_role: Option<&'static str>,
-    error: Option<String>,
-}
-
-#[derive(Serialize)]
-struct Status {
-    nodes: Vec<NodeRow>,
-    pending: Option<PendingStep>,
-    has_controller: bool,
-    mixed_brokers: bool,
-    mixed_quorum: bool,
-    /// What keeps the cluster from going back to Kafka.
-    back_blockers: Vec<Obstacle>,
-}
 
 impl Render for Status {
     fn text(&self, text: &mut Text) {
@@ -78,63 +50,6 @@ impl Render for Status {
             true => text.line("`ottla migrate back` can return the cluster to Kafka."),
             false => text.line("`ottla migrate back` would refuse:"),
         }
-        self.back_blockers.iter().for_each(|it| it.render(text));
+        self.back_blockers.iter().for_each(|it| render_obstacle(it, text));
     }
-}
-
-pub(super) async fn run(
-    args: &StateArgs,
-    surveyor: &Surveyor,
-    terminal: Terminal,
-) -> Result<Exit, Failure> {
-    let mut state = State::read(&args.state, surveyor.admin.describe_cluster().await?.id)?;
-    let stored = state.nodes();
-    let nodes = surveyor.try_list_nodes(&stored).await?.unwrap_or(stored);
-    let inventory = surveyor.query_all(&nodes).await?;
-    state.warn_if_missing(&args.state, &inventory, terminal);
-    state.record(&inventory);
-    print(inventory, &state, args, terminal).map(|()| Exit::Ok)
-}
-
-pub(super) fn print(
-    inventory: Inventory,
-    state: &State,
-    args: &StateArgs,
-    terminal: Terminal,
-) -> Result<(), Failure> {
-    let mut back_blockers = obstacles::to_kafka(&inventory, state.kafka_features(args).as_ref());
-    back_blockers.retain(|it| {
-        it.severity == Severity::Blocker && !inventory.steps(Software::Kafka).is_empty()
-    });
-    // `back` first starts the node of an interrupted step.
-    back_blockers.retain(|it| state.pending.is_none_or(|step| !it.is_outage_of(step.node)));
-
-    let software = |it: &SurveyedNode| it.report.as_ref().ok().map(|report| report.software);
-    let leader = inventory.nodes.iter().find(|it| it.node.is_quorum_leader).and_then(software);
-    let is_mixed = |has_role: fn(&SurveyedNode) -> bool| {
-        let runs = |software| inventory.nodes.iter().any(|it| has_role(it) && it.runs(software));
-        runs(Software::Kafka) && runs(Software::Ottla)
-    };
-
-    let row = |it: &SurveyedNode| NodeRow {
-        id: it.node.id.0,
-        roles: it.node.roles(),
-        software: software(it),
-        last_software: state.last_software(it.node.id),
-        quorum_role: it.node.is_voter.then(|| match leader.zip(software(it)) {
-            _ if it.node.is_quorum_leader => "leader",
-            Some((leader, own)) if leader != own => "standby",
-            _ => "voter",
-        }),
-        error: it.report.as_ref().err().cloned(),
-    };
-
-    terminal.print(&Status {
-        nodes: inventory.nodes.iter().map(row).collect(),
-        pending: state.pending,
-        has_controller: inventory.nodes.iter().any(|it| it.node.is_quorum_leader),
-        mixed_brokers: is_mixed(|it| it.node.is_broker),
-        mixed_quorum: is_mixed(|it| it.node.is_voter),
-        back_blockers,
-    })
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use ottla_admin::Failure;
 use ottla_client::OutgoingRecord;
 use ottla_types::{PartitionIndex, Timestamp};
 use serde::de::IgnoredAny;
@@ -12,7 +13,6 @@ use serde::{Deserialize, Deserializer};
 
 use super::input::find;
 use super::{InputFormat, ProduceArgs};
-use crate::exit::Failure;
 use crate::format::unescape;
 use crate::units::EPOCH_SECONDS;
 

@@ -6,13 +6,13 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use ottla_admin::{Exit, Failure};
 use ottla_cli_support::pluralize;
 use ottla_tls::{Authority, CertificateInfo, ServerTls, StoreType, TlsSettings};
 use ottla_types::Secret;
 use serde::Serialize;
 
 use super::{DEFAULT_CERT_DAYS, backdated_validity, parse_days, tls_failure};
-use crate::exit::{Exit, Failure};
 use crate::output::{Render, Text};
 
 /// Arguments of `ottla security renew`.

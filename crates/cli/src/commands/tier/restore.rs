@@ -1,33 +1,20 @@
 //! `ottla tier restore`.
-//!
-//! Tiered topics are created read-only, and their leaders import the segments. They become writable in the last step, so
-//! a repeated command finds every unfinished topic still read-only.
-
-mod acls;
-mod apply;
-mod existing;
-mod plan;
-mod retention;
-mod scan;
-mod source;
 
 use std::path::PathBuf;
 
 use clap::Args;
+use ottla_admin::text::format_bytes;
+use ottla_admin::tier::{
+    RestoreAction, RestoreOptions, RestorePlan, RestoreReport, RestoredTopic, Store,
+};
+use ottla_admin::{Exit, Failure};
 use ottla_cli_support::pluralize;
 use ottla_client::Admin;
-use ottla_types::TopicId;
-use serde::Serialize;
 
-use super::Store;
-use super::catalog::CatalogReader;
-use crate::exit::{Exit, Failure};
-use crate::output::{Render, Text, format_bytes};
+use crate::output::{Render, Text};
 use crate::table::Table;
 use crate::terminal::Terminal;
-use crate::units::{format_time, parse_config};
-use plan::{Action, Plan};
-use source::Source;
+use crate::units::parse_config;
 
 /// Arguments of `ottla tier restore`.
 #[derive(Debug, Args)]
@@ -62,58 +49,29 @@ pub(crate) struct RestoreArgs {
     yes: bool,
 }
 
-#[derive(Serialize)]
-struct TopicReport {
-    topic: String,
-    partitions: u32,
-    segments: usize,
-    bytes: u64,
-    /// Offsets between the first and the last one that no segment has.
-    missing_offsets: u64,
-    action: Action,
-}
-
-#[derive(Serialize)]
-struct Report {
-    dry_run: bool,
-    topics: Vec<TopicReport>,
-    acls: usize,
-    groups: usize,
-}
-
-impl Report {
-    fn new(plan: &Plan, dry_run: bool) -> Self {
-        let topics = plan.topics.iter().map(|topic| {
-            let segments = || topic.imports.values().flat_map(|import| &import.segments);
-            TopicReport {
-                topic: topic.new.name.clone(),
-                partitions: topic.new.partitions.unwrap_or_default(),
-                segments: segments().count(),
-                bytes: segments().map(|it| u64::from(it.bytes)).sum(),
-                missing_offsets: topic.gaps().map(|(_, gap)| gap.end.since(gap.start)).sum(),
-                action: topic.action,
-            }
-        });
-        Self { dry_run, topics: topics.collect(), acls: plan.acls.len(), groups: plan.groups.len() }
-    }
-
-    fn summary(&self) -> String {
-        let topics = self.topics.iter().filter(|it| it.action != Action::Skip).count();
-        let topics = pluralize(topics, "topic");
-        let acls = pluralize(self.acls, "ACL");
-        format!("{topics}, {acls} and the offsets of {}", pluralize(self.groups, "group"))
+impl RestoreArgs {
+    fn options(&self) -> RestoreOptions {
+        RestoreOptions {
+            topics: self.topics.clone(),
+            from: self.from.clone(),
+            backup: self.backup.clone(),
+            read_only: self.read_only,
+            replication_factor: self.replication_factor,
+            configs: self.configs.clone(),
+            skip_acls: self.skip_acls,
+        }
     }
 }
 
-impl Render for Report {
+impl Render for RestoreReport {
     fn text(&self, text: &mut Text) {
         let mut table = Table::new(&["topic", "partitions", "segments", "size", "state"]);
-        for TopicReport { topic, partitions, segments, bytes, action, .. } in &self.topics {
+        for RestoredTopic { topic, partitions, segments, bytes, action, .. } in &self.topics {
             let result = match action {
-                Action::Restore => "writable",
-                Action::ReadOnly => "read-only",
-                Action::CreateEmpty => "empty; it was not tiered",
-                Action::Skip => "exists already",
+                RestoreAction::Restore => "writable",
+                RestoreAction::ReadOnly => "read-only",
+                RestoreAction::CreateEmpty => "empty; it was not tiered",
+                RestoreAction::Skip => "exists already",
             };
             table.row([
                 topic.clone(),
@@ -129,9 +87,16 @@ impl Render for Report {
         text.line(format!(
             "{} {}.",
             if self.dry_run { "Would restore" } else { "Restored" },
-            self.summary()
+            summarize(self)
         ));
     }
+}
+
+fn summarize(report: &RestoreReport) -> String {
+    let topics = report.topics.iter().filter(|it| it.action != RestoreAction::Skip).count();
+    let topics = pluralize(topics, "topic");
+    let acls = pluralize(report.acls, "ACL");
+    format!("{topics}, {acls} and the offsets of {}", pluralize(report.groups, "group"))
 }
 
 pub(super) async fn run(
@@ -140,50 +105,18 @@ pub(super) async fn run(
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
     let store = Store::from_file(&args.file)?;
-    let existing = admin.client().metadata(None, false).await?.topics;
-    let catalog = CatalogReader::read(admin, terminal).await?.catalog;
-    let own = existing
-        .iter()
-        .map(|it| TopicId(it.id))
-        .chain(catalog.partitions().map(|(it, _)| it.topic_id));
-    let source = Source::find(&store, args, &own.collect(), terminal).await?;
-    if !source.backup.cluster_id.is_empty() {
-        let time = format_time(source.backup.time_ms);
-        terminal.info(format!(
-            "using the backup of cluster {}, last changed at {time}",
-            source.backup.cluster_id
-        ));
-    }
+    let plan = RestorePlan::new(admin, &store, &args.options(), &terminal).await?;
+    let report = plan.report(args.dry_run);
+    let mut exit = if plan.is_partial() { Exit::PartialFailure } else { Exit::Ok };
 
-    let superseded = source.listing.count_superseded();
-    if superseded > 0 {
-        terminal.warn(format!("ignoring {} that a rollback has discarded; if it was undone, delete the *.superseded objects", pluralize(superseded, "segment")));
-    }
-
-    let plan = Plan::new(admin, &store, &source, args, &existing, &catalog, terminal).await?;
-    let report = Report::new(&plan, args.dry_run);
-    let mut exit = Exit::Ok;
-    for topic in plan.topics.iter().filter(|it| it.is_imported()) {
-        for key in source.missing_objects(&topic.new.name) {
-            terminal.warn(format!("object {key} is missing; consumers stop at its segment until `ottla topic trim` skips it"));
-            exit = Exit::PartialFailure;
-        }
-        for (index, gap) in topic.gaps() {
-            let name = &topic.new.name;
-            let last = gap.end.0 - 1;
-            terminal.warn(format!("{name}-{index}: no segment has offsets {} to {last}; consumers stop there until `ottla topic trim` skips them", gap.start));
-            exit = Exit::PartialFailure;
+    if !args.dry_run && plan.has_changes() {
+        terminal.confirm(args.yes, &format!("Restore {}?", summarize(&report)))?;
+        let applied = plan.apply(admin, &terminal).await?;
+        if applied != Exit::Ok {
+            exit = applied;
         }
     }
-    apply::create_topics(admin, &plan, true).await?;
-    if plan.topics.iter().any(|it| it.action == Action::Restore) {
-        terminal.warn("the other cluster must never run again, because it would delete these objects; if it is running, use --read-only");
-    }
-    if !args.dry_run && plan.topics.iter().any(|it| it.action != Action::Skip) {
-        terminal.confirm(args.yes, &format!("Restore {}?", report.summary()))?;
-        let applied = apply::run(admin, &plan, terminal).await?;
-        exit = if applied == Exit::Ok { exit } else { applied };
-    }
+
     terminal.print(&report)?;
     Ok(exit)
 }

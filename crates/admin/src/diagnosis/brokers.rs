@@ -1,0 +1,300 @@
+//! Finds the brokers that clients cannot use: those that are fenced, unregistered or unreachable.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_client::PartitionMetadata;
+use ottla_metadata::controller::BrokerMode;
+use ottla_types::NodeId;
+
+use super::finding::{format_nodes, format_subject};
+use super::observations::BrokerObservation;
+use super::{Causes, Contact, Finding, Observations, Problem, QuorumState, Severity, check};
+use crate::reassignment::snapshot;
+use crate::text::abbreviate_list;
+
+const FENCED: Problem = Problem { check: check::BROKERS, name: "fenced_brokers" };
+const UNREACHABLE: Problem = Problem { check: check::BROKERS, name: "unreachable_brokers" };
+const WRONG_ADDRESS: Problem =
+    Problem { check: check::ADVERTISED_LISTENER, name: "wrong_advertised_listener" };
+
+const ADDRESS_ADVICE: &str =
+    "Set advertised.listeners to an address at which all clients can reach this broker.";
+
+pub(super) fn check(observed: &Observations, causes: &mut Causes) {
+    check_fenced(observed, causes);
+    check_unregistered(observed, causes);
+
+    let sharing = check_shared_addresses(observed, causes);
+    let live = observed.brokers.iter().filter(|it| !it.node.fenced);
+
+    for broker in live.filter(|it| !sharing.contains(&it.node.id)) {
+        if let Some(finding) = check_address(broker) {
+            let ids = BTreeSet::from([broker.node.id]);
+            causes.add(None, finding.naming(&ids));
+        }
+    }
+
+    check_unreachable(observed, causes);
+    check_fetch_errors(observed, causes);
+}
+
+/// Finds the brokers that cannot replicate from a leader without any other fault.
+fn check_fetch_errors(observed: &Observations, causes: &mut Causes) {
+    let is_serving = |id| observed.brokers.iter().any(|it| it.node.id == id && it.is_serving());
+
+    for broker in &observed.brokers {
+        let mut errors = broker.fetch_errors.iter().map(|(leader, error)| (NodeId(*leader), error));
+        let unexplained =
+            errors.find(|(leader, _)| is_serving(*leader) && causes.find(&[*leader]).is_none());
+        let Some((leader, error)) = unexplained else { continue };
+
+        let ids = BTreeSet::from([broker.node.id]);
+        let finding = Finding::new(
+            Problem { check: check::BROKERS, name: "replication_failure" },
+            Severity::Warning,
+            format!("broker {} cannot fetch from broker {leader}: {error}", broker.node.id),
+            "Check the inter-broker listener's address, password and certificates on both, and the network between them.",
+        );
+        causes.add_cause(finding.naming(&ids), ids);
+    }
+}
+
+/// What the address of a fenced broker shows of its process.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum FencedState {
+    Down,
+    Unresponsive,
+    Closing,
+    Running,
+}
+
+fn check_fenced(observed: &Observations, causes: &mut Causes) {
+    let mut by_state = BTreeMap::<FencedState, BTreeSet<NodeId>>::new();
+    for broker in observed.brokers.iter().filter(|it| it.node.fenced) {
+        let state = match broker.contact {
+            Contact::Refused => FencedState::Down,
+            Contact::Responds => FencedState::Running,
+            Contact::Closes => FencedState::Closing,
+            _ => FencedState::Unresponsive,
+        };
+        by_state.entry(state).or_default().insert(broker.node.id);
+    }
+
+    for (state, ids) in by_state {
+        let subject = format_subject("broker", &ids);
+        let (detail, advice) = match state {
+            FencedState::Down => (format!("{subject} down"), advice_for_stopped(observed, &ids)),
+            FencedState::Unresponsive => (
+                format!("{subject} fenced and not responding"),
+                format!(
+                    "If the process is running, it is starting, suspended, cut off or has a hung disk; its log and its \
+                     /readyz say what it waits for. Otherwise: {}",
+                    advice_for_stopped(observed, &ids)
+                ),
+            ),
+            FencedState::Closing => (
+                format!("{subject} fenced and closing connections"),
+                "A broker does that while the disk of its metadata log hangs; its log and its /readyz say so. Behind a \
+                 proxy, it may also be down or cut off."
+                    .to_owned(),
+            ),
+            FencedState::Running => (
+                format!("{subject} running, but fenced"),
+                "It cannot reach the active controller, is shutting down, or has a hung disk. Check the network between \
+                 the nodes, and the broker's log."
+                    .to_owned(),
+            ),
+        };
+
+        causes.add_cause(Finding::new(FENCED, Severity::Warning, detail, advice).naming(&ids), ids);
+    }
+}
+
+/// Applies advice that is worded for one broker to all of `ids`.
+fn for_each(ids: &BTreeSet<NodeId>, advice: &str) -> String {
+    if ids.len() == 1 { advice.to_owned() } else { format!("For each of them: {advice}") }
+}
+
+fn advice_for_stopped(observed: &Observations, ids: &BTreeSet<NodeId>) -> String {
+    let mut by_advice = BTreeMap::<&str, BTreeSet<NodeId>>::new();
+    for id in ids {
+        by_advice.entry(advice_for_one_stopped(observed, *id)).or_default().insert(*id);
+    }
+
+    let sentences = by_advice.iter().map(|(advice, ids)| match by_advice.len() {
+        1 => for_each(ids, advice),
+        _ => format!("For {}: {advice}", format_nodes("broker", ids)),
+    });
+    Vec::from_iter(sentences).join(" ")
+}
+
+fn advice_for_one_stopped(observed: &Observations, id: NodeId) -> &'static str {
+    let is_draining = |id| snapshot::has_mode(&observed.defaults, BrokerMode::Draining, id);
+    let nodes = observed.brokers.iter().map(|it| &it.node);
+    let targets = Vec::from_iter(nodes.filter(|node| !node.fenced && !is_draining(node.id)));
+
+    let partitions = observed.metadata.topics.iter().flat_map(|topic| &topic.partitions);
+    let hosted = Vec::from_iter(partitions.filter(|partition| partition.replicas.contains(&id)));
+    let has_target = |partition: &&PartitionMetadata| {
+        targets.iter().any(|node| !partition.replicas.contains(&node.id))
+    };
+
+    // A user without permissions on the cluster may not see all of the broker's topics.
+    let sees_cluster = observed.brokers.iter().any(|it| it.configs.is_ok());
+
+    if hosted.is_empty() && !sees_cluster {
+        "Start the broker."
+    } else if hosted.is_empty() && is_draining(id) {
+        "The broker is drained and stopped. Remove it with `ottla broker unregister ID`."
+    } else if hosted.is_empty() {
+        "Start the broker. If it is no longer needed, remove it with `ottla broker unregister ID`."
+    } else if hosted.iter().all(has_target) {
+        "Start the broker. If it is permanently lost, reassign its replicas with `ottla broker drain ID` and remove \
+         it with `ottla broker unregister ID`."
+    } else {
+        "Start the broker. If it is permanently lost, add a broker to replace it: too few remain to take its replicas."
+    }
+}
+
+/// Finds brokers that have replicas but are not listed. Kafka before 4.0 does not list fenced brokers.
+fn check_unregistered(observed: &Observations, causes: &mut Causes) {
+    let (running, ids): (BTreeSet<_>, BTreeSet<_>) = observed
+        .unlisted_brokers()
+        .into_iter()
+        .partition(|id| observed.still_fetching.contains(id));
+
+    if !running.is_empty() {
+        let finding = Finding::new(
+            Problem { check: check::BROKERS, name: "missing_brokers" },
+            Severity::Warning,
+            format!(
+                "{} running, but not listed on this listener",
+                format_subject("broker", &running)
+            ),
+            "Clients and replicas see only the brokers that have a listener of the same name, so compare `listeners` on all \
+             brokers. If they agree, the broker is starting or has not registered; see its log.",
+        );
+        causes.add_cause(finding.naming(&running), running);
+    }
+    if ids.is_empty() {
+        return;
+    }
+
+    let finding = Finding::new(
+        Problem { check: check::BROKERS, name: "missing_brokers" },
+        Severity::Warning,
+        format!("{} down or unregistered", format_subject("broker", &ids)),
+        for_each(
+            &ids,
+            "Start the broker. If it is permanently lost, reassign its replicas with `ottla partition move`.",
+        ),
+    );
+    causes.add_cause(finding.naming(&ids), ids);
+}
+
+/// Finds the live brokers that advertise the same address, and returns them.
+fn check_shared_addresses(observed: &Observations, causes: &mut Causes) -> BTreeSet<NodeId> {
+    let mut by_address = BTreeMap::<String, BTreeSet<NodeId>>::new();
+    for broker in observed.brokers.iter().filter(|it| !it.node.fenced) {
+        by_address.entry(broker.node.address.to_string()).or_default().insert(broker.node.id);
+    }
+    by_address.retain(|_, ids| ids.len() > 1);
+
+    for (address, ids) in &by_address {
+        let detail =
+            format!("{} advertise the same address, {address}", format_nodes("broker", ids));
+        let advice =
+            "Clients reach at most one of them. Give each its own address in advertised.listeners.";
+
+        causes.add(None, Finding::new(WRONG_ADDRESS, Severity::Failed, detail, advice).naming(ids));
+    }
+    by_address.into_values().flatten().collect()
+}
+
+/// Finds an advertised address that is certainly wrong.
+fn check_address(BrokerObservation { node, contact, .. }: &BrokerObservation) -> Option<Finding> {
+    let advertises = format!("broker {} advertises {}", node.id, node.address);
+
+    let (detail, advice) = match contact {
+        Contact::Wildcard => {
+            (advertises, format!("Clients cannot connect to a wildcard address. {ADDRESS_ADVICE}"))
+        }
+        Contact::OtherCluster(id) => (
+            format!(
+                "{advertises}, but from this machine that address reaches a broker of cluster {id}"
+            ),
+            format!("{ADDRESS_ADVICE} The name localhost resolves to each client's own machine."),
+        ),
+        Contact::OtherBroker => (
+            format!("{advertises}, but from this machine that address reaches another broker"),
+            ADDRESS_ADVICE.to_owned(),
+        ),
+        _ => return None,
+    };
+    Some(Finding::new(WRONG_ADDRESS, Severity::Failed, detail, advice))
+}
+
+/// Finds the brokers that the metadata lists as live, but that do not respond.
+fn check_unreachable(observed: &Observations, causes: &mut Causes) {
+    let mut ids = BTreeSet::new();
+    let mut attempts = Vec::new();
+
+    for broker in observed.brokers.iter().filter(|it| !it.node.fenced) {
+        let reason = match &broker.contact {
+            Contact::Refused => "connection refused",
+            Contact::Silent => "timed out",
+            Contact::Closes => "connection closed",
+            Contact::Failed(error) => error,
+            Contact::Responds
+            | Contact::Wildcard
+            | Contact::OtherCluster(_)
+            | Contact::OtherBroker => continue,
+        };
+
+        ids.insert(broker.node.id);
+        attempts.push(format!("{}: {reason}", broker.node.address));
+    }
+    if ids.is_empty() {
+        return;
+    }
+    let attempts = abbreviate_list(&attempts);
+
+    // Without a serving broker, the bootstrap broker is among them, and it has just responded at another address.
+    let is_address_wrong = ids.is_subset(&observed.still_fetching)
+        || !observed.brokers.iter().any(BrokerObservation::is_serving);
+    let subject = format_subject("broker", &ids);
+
+    let finding = if is_address_wrong {
+        let detail = format!("{subject} not reachable at the advertised address ({attempts})");
+        let mut brokers = observed.brokers.iter().filter(|it| ids.contains(&it.node.id));
+        let may_listen = brokers.any(|it| matches!(it.contact, Contact::Silent | Contact::Closes));
+
+        let advice = if may_listen {
+            "The broker is running. Either its advertised.listeners is wrong for this machine, a firewall or proxy blocks \
+             that address, or it has reached its limit of open files or connections, which its log would say."
+                .to_owned()
+        } else {
+            format!(
+                "Clients use a bootstrap address only to discover the advertised ones. {ADDRESS_ADVICE}"
+            )
+        };
+        Finding::new(WRONG_ADDRESS, Severity::Failed, detail, advice)
+    } else {
+        let advice = match observed.quorum {
+            QuorumState::Leaderless(_) => {
+                "Start the broker. If it is running, the brokers that do respond are cut off from it: check the network. \
+                 Without an active controller, no broker is fenced, and no partition gets a new leader."
+            }
+            _ => {
+                "If it has just stopped, the controller fences it within seconds. If this lasts, check that its \
+                 advertised.listeners can be reached from this machine."
+            }
+        };
+        let detail = format!("{subject} down or unreachable ({attempts})");
+        Finding::new(UNREACHABLE, Severity::Failed, detail, for_each(&ids, advice))
+    };
+
+    // A wrong address explains no fault within the cluster.
+    let affected = if is_address_wrong { BTreeSet::new() } else { ids.clone() };
+    causes.add_cause(finding.naming(&ids), affected);
+}

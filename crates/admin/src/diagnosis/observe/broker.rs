@@ -1,0 +1,169 @@
+//! Observes one broker at its advertised address.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use ottla_client::{
+    Admin, BrokerError, ClientError, ClusterMetadata, ConfigResource, ConfigSource, Connection,
+    Node, ResourceType,
+};
+use ottla_net::{CallError, ConnectError};
+use ottla_protocol::{DescribeLogDirsRequest, MetadataRequest};
+use ottla_types::ErrorCode;
+use ottla_types::format_with_causes;
+use serde::de::DeserializeOwned;
+use tokio::time::timeout;
+
+use crate::cluster::nodes::SOFTWARE_KEYS;
+use crate::diagnosis::internal_topics::DEFAULT_REPLICAS_KEY;
+use crate::diagnosis::observations::{BrokerObservation, Directory, Observed};
+use crate::diagnosis::{Contact, Gap, internal_topics};
+
+/// How long a live broker may take for each request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// For a fenced broker, a timeout only changes the wording.
+const FENCED_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) async fn observe(
+    admin: &Admin,
+    node: Node,
+    metadata: &ClusterMetadata,
+) -> BrokerObservation {
+    let contact = Box::pin(contact(admin, &node, metadata)).await;
+    let mut broker = BrokerObservation::without_details(node, contact);
+    if !broker.is_serving() {
+        return broker;
+    }
+
+    let keys =
+        SOFTWARE_KEYS.into_iter().chain(["process.roles"]).chain(internal_topics::config_keys());
+    let configs = describe_configs(admin, &broker.node, &Vec::from_iter(keys)).await;
+
+    // A broker describes only its own configs.
+    if configs.as_ref().is_err_and(|it| it.code() == Some(ErrorCode::InvalidRequest)) {
+        return BrokerObservation::without_details(broker.node, Contact::OtherBroker);
+    }
+    broker.configs = configs.map_err(|it| Gap::from_error(&it, "DescribeConfigs on the cluster"));
+
+    if broker.runs_ottla() == Some(true) {
+        broker.storage_problems = read_status(admin, &broker.node, "ottla.status.problems").await;
+        broker.fetch_errors = read_status(admin, &broker.node, "ottla.status.fetch.errors").await;
+    }
+
+    // Last, because a hung disk may block it.
+    broker.directories = describe_directories(admin, &broker.node).await;
+    broker
+}
+
+/// An earlier release has no such page. A failure shows in the next request.
+async fn read_status<T: DeserializeOwned + Default>(admin: &Admin, node: &Node, key: &str) -> T {
+    let page = describe_configs(admin, node, &[key]).await;
+    let text = String::from_iter(page.unwrap_or_default().into_values());
+
+    serde_json::from_str(&text).unwrap_or_default()
+}
+
+async fn contact(admin: &Admin, node: &Node, metadata: &ClusterMetadata) -> Contact {
+    if ["0.0.0.0", "::"].contains(&node.address.host.as_str()) {
+        return Contact::Wildcard;
+    }
+
+    let result = if node.fenced {
+        timeout(FENCED_TIMEOUT, contact_fenced(admin, node)).await
+    } else {
+        timeout(REQUEST_TIMEOUT, contact_live(admin, node, metadata)).await
+    };
+
+    match result {
+        Ok(Ok(contact)) => contact,
+        Ok(Err(error)) => classify(&error),
+        Err(_) => Contact::Silent,
+    }
+}
+
+/// Sends no credentials, because the address may belong to something else by now.
+async fn contact_fenced(admin: &Admin, node: &Node) -> Result<Contact, ClientError> {
+    let mut options = admin.client().options().connection.clone();
+    options.login = None;
+
+    Connection::open(node.address.clone(), &options).await?;
+    Ok(Contact::Responds)
+}
+
+async fn contact_live(
+    admin: &Admin,
+    node: &Node,
+    metadata: &ClusterMetadata,
+) -> Result<Contact, ClientError> {
+    let request = MetadataRequest { topics: Some(Vec::new()), ..MetadataRequest::default() };
+    let response = admin.client().connect_to_broker(node.id).await?.send(&request).await?;
+
+    let cluster_id = response.cluster_id.as_deref();
+    if cluster_id == metadata.cluster_id.as_deref() {
+        return Ok(Contact::Responds);
+    }
+    Ok(Contact::OtherCluster(cluster_id.unwrap_or("unknown").to_owned()))
+}
+
+fn classify(error: &ClientError) -> Contact {
+    match error {
+        ClientError::Advertised { source, .. } => classify(source),
+        ClientError::Connect(ConnectError::Refused { source, .. })
+            if source.kind() == ErrorKind::ConnectionRefused =>
+        {
+            Contact::Refused
+        }
+        ClientError::Connect(ConnectError::TimedOut { .. })
+        | ClientError::Call(CallError::TimedOut { .. })
+        | ClientError::TimedOut { .. } => Contact::Silent,
+        ClientError::Call(CallError::Closed { .. } | CallError::Io { .. }) => Contact::Closes,
+        other => Contact::Failed(format_with_causes(other)),
+    }
+}
+
+async fn with_timeout<T>(
+    node: &Node,
+    request: impl Future<Output = Result<T, ClientError>>,
+) -> Result<T, ClientError> {
+    timeout(REQUEST_TIMEOUT, request).await.unwrap_or_else(|_| {
+        Err(ClientError::TimedOut { what: format!("waiting for broker {}", node.id), last: None })
+    })
+}
+
+async fn describe_configs(
+    admin: &Admin,
+    node: &Node,
+    keys: &[&str],
+) -> Result<BTreeMap<String, String>, ClientError> {
+    let resource = ConfigResource::new(ResourceType::Broker, node.id.to_string());
+    let request = Box::pin(admin.describe_configs(&resource, Some(keys), false));
+    let mut configs = with_timeout(node, request).await?;
+
+    // Unless a broker sets this key, the controller's value applies (KIP-1211).
+    configs.retain(|it| it.name != DEFAULT_REPLICAS_KEY || it.source != ConfigSource::Default);
+    Ok(configs.into_iter().filter_map(|it| Some((it.name, it.value?))).collect())
+}
+
+async fn describe_directories(admin: &Admin, node: &Node) -> Observed<Vec<Directory>> {
+    let request = Box::pin(async {
+        // Without topics, the response lists no replicas.
+        let request = DescribeLogDirsRequest { topics: Some(Vec::new()) };
+        let response = admin.client().connect_to_broker(node.id).await?.send(&request).await?;
+
+        BrokerError::check(response.error_code, None, || format!("broker {}", node.id))?;
+        Ok(response.results)
+    });
+    let results = with_timeout(node, request).await;
+    let results = results.map_err(|error| Gap::from_error(&error, "Describe on the cluster"))?;
+
+    let directories = results.into_iter().map(|it| Directory {
+        path: it.log_dir.as_str().to_owned(),
+        error: BrokerError::check(it.error_code, None, String::new)
+            .err()
+            .map(|it| it.code.name().to_owned()),
+        space: u64::try_from(it.usable_bytes).ok().zip(u64::try_from(it.total_bytes).ok()),
+        is_cordoned: it.is_cordoned,
+    });
+    Ok(directories.collect())
+}

@@ -1,0 +1,236 @@
+//! Finds the partitions that are offline, reject writes, or lack replicas.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_cli_support::pluralize;
+use ottla_client::{PartitionMetadata, Reassignment, TopicMetadata, TopicPartition};
+use ottla_types::NodeId;
+
+use super::finding::format_nodes;
+use super::{Causes, Finding, Gap, Observations, Problem, Severity, check};
+use crate::partitions::is_healthy;
+
+type Partition<'a> = (TopicPartition, &'a PartitionMetadata);
+
+pub(super) fn check(observed: &Observations, causes: &mut Causes) {
+    check_unreachable_leaders(observed, causes);
+
+    for (cause, partitions) in unhealthy_by_cause(observed, causes) {
+        let findings = [
+            check_offline(observed, &partitions),
+            check_under_min_isr(observed, &partitions),
+            check_under_replicated(&partitions),
+        ];
+
+        for finding in findings.into_iter().flatten() {
+            causes.add(cause, finding);
+        }
+    }
+
+    check_stuck_reassignments(observed, causes);
+}
+
+/// Why it is not known for some topics whether they accept writes.
+pub(super) fn gap(observed: &Observations) -> Option<Gap> {
+    let mut unknown =
+        observed.min_isr.iter().filter_map(|(topic, it)| Some((topic, it.as_ref().err()?)));
+    let (topic, gap) = unknown.next()?;
+
+    let others = match unknown.count() {
+        0 => String::new(),
+        count => format!(" and {count} more"),
+    };
+    let detail = format!("min.insync.replicas of {topic}{others}: {}", gap.detail);
+    Some(Gap { reason: gap.reason, detail })
+}
+
+/// Users' topics come before internal ones.
+fn sorted_topics(observed: &Observations) -> Vec<&TopicMetadata> {
+    let mut topics = Vec::from_iter(&observed.metadata.topics);
+    topics.sort_by_key(|topic| (topic.name.starts_with("__"), &topic.name));
+    topics
+}
+
+/// Finds the partitions that the metadata lists as led by a broker that seems to be down. That lasts until the
+/// controller fences the broker, and indefinitely if there is no controller.
+fn check_unreachable_leaders(observed: &Observations, causes: &mut Causes) {
+    let unreachable = observed.brokers.iter().filter(|it| !it.node.fenced && !it.is_serving());
+    let down = Vec::from_iter(
+        unreachable.map(|broker| broker.node.id).filter(|id| causes.find(&[*id]).is_some()),
+    );
+
+    let mut led = Vec::new();
+    for topic in sorted_topics(observed) {
+        for partition in &topic.partitions {
+            if partition.leader.is_some_and(|leader| down.contains(&leader)) {
+                led.push(TopicPartition::new(topic.name.as_str(), partition.index));
+            }
+        }
+    }
+    if led.is_empty() {
+        return;
+    }
+
+    let finding = Finding::new(
+        Problem { check: check::PARTITIONS, name: "unreachable_leaders" },
+        Severity::Failed,
+        format!("{} whose leader does not respond", pluralize(led.len(), "partition")),
+        "They cannot be read or written until that broker is back, or the active controller has elected another leader.",
+    );
+    causes.add(causes.find(&down), finding.affecting(led));
+}
+
+/// The unhealthy partitions, by the index of their cause.
+fn unhealthy_by_cause<'a>(
+    observed: &'a Observations,
+    causes: &Causes,
+) -> BTreeMap<Option<usize>, Vec<Partition<'a>>> {
+    let mut by_cause = BTreeMap::<_, Vec<_>>::new();
+
+    for topic in sorted_topics(observed) {
+        for partition in topic.partitions.iter().filter(|it| !is_healthy(it, None)) {
+            let name = TopicPartition::new(topic.name.as_str(), partition.index);
+            let moving = observed.reassignments.as_ref().ok().and_then(|all| all.get(&name));
+            if is_healthy(partition, moving) {
+                continue;
+            }
+
+            // An offline partition may keep its last replica in the ISR.
+            let suspects = match partition.leader {
+                None => partition.replicas.clone(),
+                Some(_) => out_of_sync(partition).collect(),
+            };
+            by_cause.entry(causes.find(&suspects)).or_default().push((name, partition));
+        }
+    }
+    by_cause
+}
+
+fn out_of_sync(partition: &PartitionMetadata) -> impl Iterator<Item = NodeId> {
+    partition.replicas.iter().copied().filter(|id| !partition.isr.contains(id))
+}
+
+fn check_offline(observed: &Observations, partitions: &[Partition<'_>]) -> Option<Finding> {
+    let offline = Vec::from_iter(partitions.iter().filter(|(_, it)| it.leader.is_none()));
+    if offline.is_empty() {
+        return None;
+    }
+
+    let mut candidates = BTreeSet::new();
+    let mut has_no_candidate = false;
+    for (name, partition) in &offline {
+        let eligible = observed.eligible.get(name).filter(|ids| !ids.is_empty());
+        let replicas = eligible.unwrap_or(&partition.isr);
+        has_no_candidate |= replicas.is_empty();
+        candidates.extend(replicas.iter().copied());
+    }
+
+    let (running, down): (BTreeSet<_>, BTreeSet<_>) =
+        candidates.into_iter().partition(|id| observed.is_live(*id));
+    let mut advice = Vec::new();
+
+    let down = &down - &observed.still_fetching;
+    if !down.is_empty() {
+        let brokers = format_nodes("broker", &down);
+        advice.push(format!("Start {brokers} to bring an eligible leader replica back online."));
+    }
+    // A partition also seems to have no leader if its leader lacks this listener.
+    let has_unlisted_broker = !observed.unlisted_brokers().is_disjoint(&observed.still_fetching);
+    if has_unlisted_broker {
+        advice.push("The leader may be a broker that is not listed.".to_owned());
+    } else if !running.is_empty() {
+        let brokers = format_nodes("broker", &running);
+        advice.push(format!(
+            "An eligible replica is offline on {brokers}; search the broker log for `offline`."
+        ));
+    }
+    if has_no_candidate {
+        advice.push(NO_CANDIDATE_ADVICE.to_owned());
+    }
+
+    let detail = format!("{} without a leader", pluralize(offline.len(), "partition"));
+    let finding = Finding::new(
+        Problem { check: check::PARTITIONS, name: "offline_partitions" },
+        Severity::Failed,
+        detail,
+        advice.join(" "),
+    );
+    Some(finding.affecting(offline.iter().map(|(name, _)| name)))
+}
+
+const NO_CANDIDATE_ADVICE: &str = "Some partitions have no eligible replica: start all brokers that host their \
+    replicas, and search the broker logs for `offline`. Only if those replicas are permanently lost, run `ottla \
+    partition elect --unclean` to elect the live replica with the longest log; any records missing from that log are \
+    lost.";
+
+fn check_under_min_isr(observed: &Observations, partitions: &[Partition<'_>]) -> Option<Finding> {
+    let is_under = |(name, partition): &&Partition<'_>| {
+        let Some(Ok(min)) = observed.min_isr.get(&name.topic) else { return false };
+
+        // As on the broker, the effective minimum is capped at the replication factor.
+        partition.leader.is_some() && partition.isr.len() < partition.replicas.len().min(*min)
+    };
+    let under = Vec::from_iter(partitions.iter().filter(is_under).map(|(name, _)| name));
+    if under.is_empty() {
+        return None;
+    }
+
+    let count = pluralize(under.len(), "partition");
+    let finding = Finding::new(
+        Problem { check: check::PARTITIONS, name: "under_min_isr" },
+        Severity::Failed,
+        format!("{count} with fewer in-sync replicas than min.insync.replicas"),
+        "Produce requests with acks=all fail on these partitions until a replica has caught up.",
+    );
+    Some(finding.affecting(under))
+}
+
+fn check_under_replicated(partitions: &[Partition<'_>]) -> Option<Finding> {
+    let under = Vec::from_iter(partitions.iter().filter(|(_, it)| it.leader.is_some()));
+    if under.is_empty() {
+        return None;
+    }
+
+    let missing = BTreeSet::from_iter(under.iter().flat_map(|(_, it)| out_of_sync(it)));
+    let finding = Finding::new(
+        Problem { check: check::PARTITIONS, name: "under_replicated" },
+        Severity::Warning,
+        format!("{} with out-of-sync replicas", pluralize(under.len(), "partition")),
+        format!(
+            "Check {}. A broker catches up by itself after a restart; otherwise see its log, and check that it can \
+             reach the other brokers. `ottla partition list --unhealthy` shows the replicas.",
+            format_nodes("broker", &missing)
+        ),
+    );
+    Some(finding.affecting(under.iter().map(|(name, _)| name)))
+}
+
+/// Finds reassignments that cannot complete because a target broker is down.
+fn check_stuck_reassignments(observed: &Observations, causes: &mut Causes) {
+    let Ok(reassignments) = &observed.reassignments else { return };
+    let targets_down = |it: &Reassignment| {
+        Vec::from_iter(it.adding.iter().copied().filter(|id| !observed.is_live(*id)))
+    };
+
+    let stuck = Vec::from_iter(reassignments.values().filter(|it| !targets_down(it).is_empty()));
+    if stuck.is_empty() {
+        return;
+    }
+
+    let down = BTreeSet::from_iter(stuck.iter().flat_map(|it| targets_down(it)));
+    let finding = Finding::new(
+        Problem { check: check::REASSIGNMENTS, name: "stuck_reassignments" },
+        Severity::Warning,
+        format!(
+            "{} being reassigned to a broker that is down",
+            pluralize(stuck.len(), "partition")
+        ),
+        format!(
+            "Start {}, or cancel the reassignment with `ottla partition move TOPIC --cancel`.",
+            format_nodes("broker", &down)
+        ),
+    );
+
+    let cause = causes.find(&Vec::from_iter(down));
+    causes.add(cause, finding.affecting(stuck.iter().map(|it| &it.partition)));
+}

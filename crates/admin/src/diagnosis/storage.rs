@@ -1,0 +1,125 @@
+//! Finds brokers whose disks are offline, full or hung, or that are out of file descriptors.
+
+use std::collections::BTreeSet;
+
+use super::observations::BrokerObservation;
+use super::{Causes, Finding, Gap, Observations, Problem, Severity, check};
+use crate::text::format_bytes;
+
+/// With less free space, a node may be unable to roll a new segment.
+const MIN_FREE_BYTES: u64 = 64 << 20;
+/// Free space is low if it is less than the disk size divided by this number (5%).
+const LOW_SPACE_DIVISOR: u64 = 20;
+
+/// What to do about a disk that is filling up.
+pub(crate) const DISK_SPACE_ADVICE: &str = "Writes fail when the disk is full: free up space, reduce retention (`ottla \
+    config alter topic NAME --set retention.bytes=BYTES`), or add a directory to log.dirs.";
+
+/// With less, a batch of the default maximum size does not fit.
+const WRITABLE_BYTES_MIN: u64 = 1 << 20;
+
+/// How much of a disk is free.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum DiskSpace {
+    /// At least 5% and 64 MiB.
+    Enough,
+    /// Less than one of those.
+    Low,
+    /// Less than both.
+    AlmostFull,
+    /// Too little for a batch of the default maximum size.
+    Full,
+}
+
+impl DiskSpace {
+    /// Classifies a file system.
+    pub(crate) fn of(usable_bytes: u64, total_bytes: u64) -> Self {
+        let share = total_bytes / LOW_SPACE_DIVISOR;
+
+        if usable_bytes < WRITABLE_BYTES_MIN.min(share) {
+            Self::Full
+        } else if usable_bytes < MIN_FREE_BYTES.min(share) {
+            Self::AlmostFull
+        } else if usable_bytes < MIN_FREE_BYTES.max(share) {
+            Self::Low
+        } else {
+            Self::Enough
+        }
+    }
+}
+
+pub(super) fn check(observed: &Observations, causes: &mut Causes) {
+    for broker in &observed.brokers {
+        let mut findings = check_directories(broker);
+        if findings.iter().all(|it| it.severity == Severity::Warning) {
+            findings.splice(..0, check_reported_problems(broker));
+        }
+
+        let ids = BTreeSet::from([broker.node.id]);
+        for finding in findings {
+            // A disk that still works explains no other finding.
+            let affected =
+                if finding.severity == Severity::Failed { ids.clone() } else { BTreeSet::new() };
+            causes.add_cause(finding.naming(&ids), affected);
+        }
+    }
+}
+
+/// Why the directories of a broker that serves clients are unknown.
+pub(super) fn gap(observed: &Observations) -> Option<Gap> {
+    let serving = Vec::from_iter(observed.brokers.iter().filter(|it| it.is_serving()));
+    let asked = if serving.is_empty() { Vec::from_iter(&observed.brokers) } else { serving };
+
+    asked.into_iter().find_map(|it| it.directories.as_ref().err().cloned())
+}
+
+fn check_directories(broker: &BrokerObservation) -> Vec<Finding> {
+    let id = broker.node.id;
+    let mut findings = Vec::new();
+
+    for directory in broker.directories.iter().flatten() {
+        let path = &directory.path;
+
+        if let Some(error) = &directory.error {
+            findings.push(Finding::new(
+                Problem { check: check::LOG_DIRECTORIES, name: "offline_log_directory" },
+                Severity::Failed,
+                format!("broker {id} has an offline log directory, {path}: {error}"),
+                "The disk has failed: repair it and restart the broker. The broker's log has the error.",
+            ));
+        } else if let Some((usable, total)) = directory.space
+            && let space @ (DiskSpace::AlmostFull | DiskSpace::Full) = DiskSpace::of(usable, total)
+        {
+            let (severity, state) = if space == DiskSpace::Full {
+                (Severity::Failed, "a full")
+            } else {
+                (Severity::Warning, "an almost full")
+            };
+
+            findings.push(Finding::new(
+                Problem { check: check::LOG_DIRECTORIES, name: "full_log_directory" },
+                severity,
+                format!(
+                    "broker {id} has {state} log directory, {path}: {} free",
+                    format_bytes(usable)
+                ),
+                DISK_SPACE_ADVICE,
+            ));
+        }
+    }
+    findings
+}
+
+fn check_reported_problems(broker: &BrokerObservation) -> Option<Finding> {
+    if broker.storage_problems.is_empty() {
+        return None;
+    }
+
+    Some(Finding::new(
+        Problem { check: check::LOG_DIRECTORIES, name: "storage_problem" },
+        Severity::Failed,
+        format!("broker {} reports: {}", broker.node.id, broker.storage_problems.join("; ")),
+        "The broker's log has the cause. It recovers by itself once a hung disk responds, or space or file descriptors \
+         are available. A failed or missing directory needs a repair and a restart.",
+    ))
+}

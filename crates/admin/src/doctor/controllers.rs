@@ -1,0 +1,66 @@
+//! Checks the controller addresses in a node's config. The node need not be running.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use ottla_client::{Admin, Client, ClientError, ClientOptions, HostPort};
+use ottla_types::ErrorCode;
+
+use super::node::LocalNode;
+use super::{Report, Verdict, endpoint};
+use crate::diagnosis::check;
+
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Adds a finding if the addresses lead to brokers or to another cluster, and none to a controller of the node's own.
+pub(super) async fn check(node: &LocalNode, report: &mut Report) {
+    // Other protocols need the node's own credentials. A running node reports such errors itself.
+    if !node.has_plaintext_controllers() {
+        return;
+    }
+    let Some(own_id) = &node.cluster_id else { return };
+
+    let addresses = node.controller_addresses();
+    let responses = join_all(addresses.iter().map(|it| ask_cluster_id(node, it))).await;
+    if responses.iter().flatten().flatten().any(|id| id == own_id) {
+        return;
+    }
+
+    let key = node.controllers_key();
+    for (address, response) in addresses.iter().zip(responses) {
+        match response {
+            Some(Ok(id)) => {
+                let detail = format!(
+                    "the log directories belong to cluster {own_id}, but the controller at {address} to cluster {id}"
+                );
+                let advice = format!(
+                    "Correct {key} or log.dirs. If this node is new, empty its directories and format them with {id}."
+                );
+                return report.add_with_advice(check::QUORUM, Verdict::Failed, detail, advice);
+            }
+            Some(Err(error)) if error.code() == Some(ErrorCode::MismatchedEndpointType) => {
+                let detail = format!("{address} in {key} is a broker listener");
+                let advice = "Use the ports of the controller listeners.";
+                return report.add_with_advice(check::QUORUM, Verdict::Failed, detail, advice);
+            }
+            Some(Err(_)) | None => {}
+        }
+    }
+}
+
+/// `None` if the address is the node's own, or nothing responds there.
+async fn ask_cluster_id(
+    node: &LocalNode,
+    address: &HostPort,
+) -> Option<Result<String, ClientError>> {
+    drop(endpoint::connect(address).await?);
+    if node.is_among(std::slice::from_ref(address)).await {
+        return None;
+    }
+
+    let admin = Admin::new(Client::new(ClientOptions::new(vec![address.clone()])));
+    let described =
+        tokio::time::timeout(TIMEOUT, Box::pin(admin.describe_controllers())).await.ok()?;
+
+    Some(described.map(|it| it.id))
+}

@@ -1,0 +1,107 @@
+//! Selects the ACLs to restore.
+
+use std::collections::{BTreeSet, HashSet};
+
+use ottla_auth::{Acl, AclFilter, Operation, PatternType, Permission, ResourceType};
+use ottla_client::Admin;
+use ottla_tier::{AclBackup, Backup};
+use ottla_types::ErrorCode;
+
+use super::plan::TopicPlan;
+use super::{RestoreAction, RestoreOptions};
+use crate::{Exit, Failure, Reporter};
+
+/// Returns the ACLs that this cluster lacks: all for a whole cluster, and otherwise those of the topics.
+pub(super) async fn select(
+    admin: &Admin,
+    backup: &Backup,
+    topics: &[TopicPlan],
+    options: &RestoreOptions,
+    reporter: &dyn Reporter,
+) -> Result<Vec<Acl>, Failure> {
+    let all: Vec<_> = backup.acls.iter().map(decode).collect::<Option<_>>().ok_or_else(|| {
+        Failure::new(Exit::Failed, "the backup has an ACL that this release does not know")
+            .with_hint("Use a newer release, or --skip-acls.")
+    })?;
+
+    // A topic that is skipped may be unrelated to the source's.
+    let names: BTreeSet<_> = topics
+        .iter()
+        .filter(|it| it.action != RestoreAction::Skip)
+        .map(|it| it.new.name.as_str())
+        .collect();
+    let narrowed: Vec<_> = all.iter().flat_map(|acl| narrow(acl, &names)).collect();
+    let is_whole_cluster = options.topics.is_empty() && !options.read_only && !names.is_empty();
+    if !is_whole_cluster
+        && !names.is_empty()
+        && all.iter().any(|acl| acl.resource_type != ResourceType::Topic)
+    {
+        reporter.info("only the ACLs on these topics are restored, not those on groups, transactional ids or the cluster");
+    }
+    let mut selected = if is_whole_cluster { all } else { narrowed.clone() };
+
+    let current: HashSet<_> = match admin.describe_acls(&AclFilter::default()).await {
+        Ok(current) => current.into_iter().collect(),
+        Err(error) if error.code() != Some(ErrorCode::SecurityDisabled) => return Err(error.into()),
+        Err(_) if selected.is_empty() => return Ok(selected),
+        Err(_) => {
+            let text = "the backup has ACLs, but this cluster has no authorizer, so any client could read the topics";
+            return Err(Failure::new(Exit::Conflict, text)
+                .with_hint("Set authorizer.class.name, or use --skip-acls."));
+        }
+    };
+
+    // An earlier command may have copied them. They are not deleted, because they may also be this cluster's own.
+    let narrowed: HashSet<_> = narrowed.into_iter().collect();
+    let is_on_topic = |acl: &&Acl| {
+        (acl.resource_type, acl.pattern_type) == (ResourceType::Topic, PatternType::Literal)
+            && names.contains(acl.resource_name.as_str())
+    };
+    let unknown: BTreeSet<_> = current
+        .difference(&narrowed)
+        .filter(is_on_topic)
+        .map(|acl| (&acl.resource_name, acl.principal.to_string()))
+        .collect();
+    for (topic, principal) in unknown {
+        reporter.warn(&format!("{principal} has an ACL on topic {topic} that is not in the backup; revoke it if the other cluster has done so"));
+    }
+
+    let restored: HashSet<_> = selected.iter().collect();
+    let copies = current.intersection(&narrowed).filter(|acl| !restored.contains(acl));
+    let copies: BTreeSet<_> =
+        copies.map(|acl| (&acl.resource_name, acl.principal.to_string())).collect();
+    for (topic, principal) in copies {
+        reporter.warn(&format!("{principal} has an ACL on topic {topic} that repeats a prefixed or wildcard one; revoke it, or it stays in force when that one is revoked"));
+    }
+
+    selected.retain(|acl| !current.contains(acl));
+    Ok(selected)
+}
+
+fn decode(saved: &AclBackup) -> Option<Acl> {
+    Some(Acl {
+        resource_type: ResourceType::from_code(saved.resource_type).ok()?,
+        resource_name: saved.resource_name.clone(),
+        pattern_type: PatternType::from_code(saved.pattern_type).ok()?,
+        principal: saved.principal.parse().ok()?,
+        host: saved.host.clone(),
+        operation: Operation::from_code(saved.operation).ok()?,
+        permission: Permission::from_code(saved.permission_type).ok()?,
+    })
+}
+
+/// One literal ACL for each of the topics to which `acl` applies, so that it grants nothing on any other topic.
+fn narrow(acl: &Acl, topics: &BTreeSet<&str>) -> Vec<Acl> {
+    let start = if acl.is_for_all_names() { "" } else { acl.resource_name.as_str() };
+    let is_prefix = acl.pattern_type == PatternType::Prefixed || start.is_empty();
+    let applies = |name: &&&str| {
+        acl.resource_type == ResourceType::Topic
+            && (**name == start || is_prefix && name.starts_with(start))
+    };
+    let narrowed = |name: &&str| Acl {
+        resource_name: (*name).to_owned(),
+        pattern_type: PatternType::Literal,
+        ..acl.clone()
+    };
+    topics.range(start..).take_while(applies).map(narrowed).collect()
+}
