@@ -4,7 +4,7 @@
 //! messages, followed by Ottla's own: a configured security feature must be supported.
 
 use crate::{
-    broker::{BrokerConfig, ClientAuth, IssuerConfig},
+    broker::{BrokerConfig, ClientAuth, IssuerConfig, SaslConfig, TlsConfig},
     reader::Reader,
     security_checks,
 };
@@ -291,17 +291,38 @@ fn check_groups(r: &mut Reader<'_>) {
 
 /// Rejects settings that require an unsupported security feature, so that a node never runs unprotected.
 fn check_security(config: &BrokerConfig, r: &mut Reader<'_>) {
+    check_authorizer_class(r);
+    check_early_start_listeners(config, r);
+
+    let secured = &config.security.listeners;
+    // Check only this node's listeners; other nodes configure their own mechanisms.
+    let local = config.listeners.all.iter().filter_map(|local| secured.get_key_value(&local.name));
+    for (name, listener) in local.filter(|(_, listener)| listener.protocol.has_sasl()) {
+        check_sasl_mechanisms(name, &listener.sasl, r);
+    }
+
+    for (name, listener) in secured.iter().filter(|(_, listener)| listener.protocol.has_tls()) {
+        check_trust_store(config, name, &listener.tls, r);
+    }
+
+    check_unsupported_features(config, r);
+}
+
+fn check_authorizer_class(r: &mut Reader<'_>) {
     let class = r.text("authorizer.class.name").unwrap_or_default();
     let built_in = ["StandardAuthorizer", "AclAuthorizer"];
     let is_built_in =
         security_checks::kafka_class_name(&class).is_some_and(|name| built_in.contains(&name));
+
     r.require(is_built_in || class.trim().is_empty(), || {
         format!(
             "authorizer.class.name {class} is a Java class, which cannot be loaded; refusing to start without \
              it. Only Kafka's org.apache.kafka.metadata.authorizer.StandardAuthorizer is built in"
         )
     });
+}
 
+fn check_early_start_listeners(config: &BrokerConfig, r: &mut Reader<'_>) {
     for name in r.list("early.start.listeners").iter().map(|name| name.to_uppercase()) {
         let listeners = &config.listeners;
         let exists =
@@ -313,68 +334,68 @@ fn check_security(config: &BrokerConfig, r: &mut Reader<'_>) {
             )
         });
     }
+}
 
-    let secured = &config.security.listeners;
-    // Check only this node's listeners; other nodes configure their own mechanisms.
-    let local = config.listeners.all.iter().filter_map(|local| secured.get_key_value(&local.name));
-    for (name, listener) in local {
-        if !listener.protocol.has_sasl() {
-            continue;
-        }
+fn check_sasl_mechanisms(name: &str, sasl: &SaslConfig, r: &mut Reader<'_>) {
+    r.require(!sasl.mechanisms.is_empty(), || {
+        format!("listener {name} has no SASL mechanism enabled (sasl.enabled.mechanisms)")
+    });
+    if let Some(issuer) = &sasl.issuer {
+        check_jwks_settings(name, issuer, r);
+    }
 
-        r.require(!listener.sasl.mechanisms.is_empty(), || {
-            format!("listener {name} has no SASL mechanism enabled (sasl.enabled.mechanisms)")
+    for mechanism in &sasl.mechanisms {
+        r.require(security_checks::MECHANISMS.contains(&mechanism.as_str()), || {
+            format!(
+                "listener {name} enables {mechanism}, which Ottla does not support; refusing to start \
+                 (sasl.enabled.mechanisms may contain {})",
+                security_checks::MECHANISMS.join(", ")
+            )
         });
-        if let Some(issuer) = &listener.sasl.issuer {
-            check_jwks_settings(name, issuer, r);
-        }
 
-        for mechanism in &listener.sasl.mechanisms {
-            r.require(security_checks::MECHANISMS.contains(&mechanism.as_str()), || {
-                format!(
-                    "listener {name} enables {mechanism}, which Ottla does not support; refusing to start \
-                     (sasl.enabled.mechanisms may contain {})",
-                    security_checks::MECHANISMS.join(", ")
-                )
-            });
-            let has_jaas_config =
-                mechanism != "GSSAPI" || listener.sasl.jaas.contains_key(mechanism);
-            r.require(has_jaas_config, || {
-                let lower = name.to_lowercase();
-                format!(
-                    "listener {name} enables GSSAPI, the default of sasl.enabled.mechanisms, but has no JAAS \
-                     config for it: set listener.name.{lower}.gssapi.sasl.jaas.config, or enable other \
-                     mechanisms instead"
-                )
-            });
-        }
+        let has_jaas_config = mechanism != "GSSAPI" || sasl.jaas.contains_key(mechanism);
+        r.require(has_jaas_config, || {
+            let lower = name.to_lowercase();
+            format!(
+                "listener {name} enables GSSAPI, the default of sasl.enabled.mechanisms, but has no JAAS \
+                 config for it: set listener.name.{lower}.gssapi.sasl.jaas.config, or enable other \
+                 mechanisms instead"
+            )
+        });
+    }
+}
+
+/// Rejects an empty trust store config if the listener verifies its peers.
+fn check_trust_store(config: &BrokerConfig, name: &str, tls: &TlsConfig, r: &mut Reader<'_>) {
+    let listeners = &config.listeners;
+    let verifies_peers = tls.client_auth != ClientAuth::None
+        || name == listeners.inter_broker
+        || listeners.controller_names.iter().any(|controller| controller == name);
+    let store = &tls.trust_store;
+    if !verifies_peers || store.location.is_some() || store.certificates.is_some() {
+        return;
     }
 
-    for (name, listener) in secured.iter().filter(|(_, it)| it.protocol.has_tls()) {
-        let listeners = &config.listeners;
-        let store = &listener.tls.trust_store;
-        let verifies_peers = listener.tls.client_auth != ClientAuth::None
-            || *name == listeners.inter_broker
-            || listeners.controller_names.contains(name);
-        let prefix = format!("listener.name.{}.", name.to_lowercase());
-        let keys = ["ssl.truststore.location", "ssl.truststore.certificates"];
-        let mut keys = keys.into_iter().flat_map(|key| [format!("{prefix}{key}"), key.to_owned()]);
-        if verifies_peers
-            && store.location.is_none()
-            && store.certificates.is_none()
-            && let Some(key) = keys.find(|key| r.raw_values().contains_key(key))
-        {
-            r.require(false, || {
-                format!(
-                    "listener {name} has no trust store, because {key} is empty: set it, or remove it to trust \
-                     the default CAs"
-                )
-            });
-        }
+    let prefix = format!("listener.name.{}.", name.to_lowercase());
+    let keys = ["ssl.truststore.location", "ssl.truststore.certificates"];
+    let mut keys = keys.into_iter().flat_map(|key| [format!("{prefix}{key}"), key.to_owned()]);
+
+    if let Some(key) = keys.find(|key| r.raw_values().contains_key(key)) {
+        r.require(false, || {
+            format!(
+                "listener {name} has no trust store, because {key} is empty: set it, or remove it to trust \
+                 the default CAs"
+            )
+        });
     }
+}
+
+fn check_unsupported_features(config: &BrokerConfig, r: &mut Reader<'_>) {
+    let has_secured_listeners = !config.security.listeners.is_empty();
 
     for (name, text) in r.raw_values() {
-        if let Some(feature) = security_checks::unsupported_feature(name, text, !secured.is_empty())
+        if let Some(feature) =
+            security_checks::unsupported_feature(name, text, has_secured_listeners)
         {
             r.require(false, || {
                 format!(
