@@ -5,9 +5,9 @@ use std::process::Command;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
 use ottla_testkit::{Java, peer_path};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::json_process::JsonProcess;
 
@@ -75,6 +75,18 @@ impl Driver {
             return Ok(Err(ClientError { error: error.to_string(), message }));
         }
         Ok(Ok(response["ok"].take()))
+    }
+
+    /// Returns how many records of a `load.start` producer were acknowledged, or 0 if the query fails.
+    pub fn acknowledged_count(&mut self, load: &str) -> u64 {
+        let state = self.call(&json!({"do": "load.state", "load": load}));
+        state.unwrap_or(Value::Null)["acknowledged"].as_u64().unwrap_or(0)
+    }
+
+    /// Returns how many distinct records the driver's members of a group have read.
+    pub fn consumed_count(&mut self, group: &str) -> Result<u64> {
+        let seen = self.call(&json!({"do": "group.seen", "group": group}))?;
+        seen["records"].as_u64().with_context(|| seen.to_string())
     }
 }
 

@@ -26,7 +26,7 @@ pub use http::http_request;
 pub use json_process::JsonProcess;
 pub use proxy::{HeldRequest, Proxy};
 pub use raw::{RawClient, encode_frame};
-pub use setup::{NodeFixture, repetitions, run_tool, tool_class};
+pub use setup::{NodeFixture, link_tools, repetitions, run_tool, tool_class};
 pub use tools::ToolRunner;
 pub use well_behaved::WellBehavedClient;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use ottla_testkit::wait_until;
 use serde_json::{Value, json};
 
@@ -35,6 +35,13 @@ impl NodeFixture {
                 && total == partitions
         });
         balanced.map_err(|e| e.context(format!("{last:?}\n{}", self.node.output_tail())))
+    }
+
+    /// Stops a member. Fails if the member had an error.
+    pub fn stop_member(&mut self, member: &str) -> Result<()> {
+        let state = self.call(json!({"do": "member.stop", "member": member}))?;
+        ensure!(state["error"] == Value::Null, "{member}: {state}");
+        Ok(())
     }
 
     /// Waits until a member fails with an error that starts with `error`.

@@ -1,14 +1,21 @@
 //! The test fixture (a node and a driver), and helpers that run Kafka's tools by script name.
 
+use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use ottla_testkit::{Java, Node, NodeOptions, ProgramOutput};
+use ottla_testkit::{
+    Java, Node, NodeOptions, ProgramOutput, ottla_binary, run_with_timeout, wait_until,
+};
 use serde_json::{Value, json};
 
 use crate::driver::Driver;
 
 const TOOL_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// The timeout for a producer to make progress, which may include the restart of a node.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Kafka's scripts and their main classes.
 const TOOLS: &[(&str, &str)] = &[
@@ -73,6 +80,19 @@ impl NodeFixture {
         Ok(())
     }
 
+    /// Waits until `count` more records of a `load.start` producer are acknowledged.
+    pub fn wait_for_more_acks(&mut self, load: &str, count: u64) -> Result<()> {
+        let goal = self.driver.acknowledged_count(load) + count;
+        let waited = wait_until("acknowledged records", PROGRESS_TIMEOUT, || {
+            self.driver.acknowledged_count(load) >= goal
+        });
+
+        waited.with_context(|| {
+            let state = self.driver.call(&json!({"do": "load.state", "load": load}));
+            format!("{state:?}\n{}", self.node.output_tail())
+        })
+    }
+
     /// Runs a Kafka tool by script name and returns its output and exit code.
     pub fn run_kafka_tool(
         &self,
@@ -119,6 +139,15 @@ impl NodeFixture {
 /// Runs a Kafka tool by script name, without a node.
 pub fn run_tool(name: &str, arguments: &[&str], stdin: &str) -> Result<ProgramOutput> {
     Java::find()?.run(tool_class(name)?, arguments, stdin, TOOL_TIMEOUT)
+}
+
+/// Runs `ottla link-tools`, which fills `dir` with links to the binary that are named after Kafka's scripts.
+pub fn link_tools(dir: &Path) -> Result<()> {
+    let mut command = Command::new(ottla_binary()?);
+    let output = run_with_timeout(command.arg("link-tools").arg(dir), "", TOOL_TIMEOUT)?;
+
+    ensure!(output.code == Some(0), "link-tools failed: {output:?}");
+    Ok(())
 }
 
 /// Returns the main class of a Kafka script.

@@ -4,12 +4,9 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use bytes::Bytes;
-use ottla_codec::RecordData;
 use ottla_protocol::fetch_request::{FetchPartition, FetchTopic};
-use ottla_protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::{
-    ApiKey, CreateTopicsRequest, CreateTopicsResponse, FetchRequest, FetchResponse, ProduceRequest,
+    ApiKey, CreateTopicsRequest, CreateTopicsResponse, FetchRequest, FetchResponse,
     ProduceResponse, create_topics_request::CreatableTopic,
 };
 use ottla_record::{BatchBuilder, Compression};
@@ -17,6 +14,7 @@ use ottla_testkit::{Node, wait_until};
 use ottla_types::Timestamp;
 
 use crate::RawClient;
+use crate::produce_requests::build_produce_request_with_batch;
 
 /// A well-behaved client that keeps using a single connection.
 #[derive(Debug)]
@@ -117,19 +115,10 @@ impl WellBehavedClient {
         let now = Timestamp(i64::try_from(now_ms)?);
         let mut builder = BatchBuilder::new(Compression::None);
         builder.push_pair(now, None, Some(value));
-        let records: Bytes = builder.build()?;
-        let partition = PartitionProduceData { index: 0, records: Some(RecordData::from(records)) };
-        let topic = TopicProduceData {
-            name: "honest".into(),
-            partition_data: [partition].into(),
-            ..TopicProduceData::default()
-        };
-        let request = ProduceRequest {
-            acks: -1,
-            timeout_ms: 10_000,
-            topic_data: [topic].into(),
-            ..ProduceRequest::default()
-        };
+
+        let mut request = build_produce_request_with_batch(("honest", 0), -1, builder.build()?);
+        request.timeout_ms = 10_000;
+
         let response: ProduceResponse = self.client.call(ApiKey::Produce, 8, &request)?;
         Ok(response.responses[0].partition_responses[0].error_code)
     }

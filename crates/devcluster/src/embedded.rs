@@ -3,6 +3,9 @@
 //! Unlike `ottla dev`, this runs any `ottla` binary, supports a single node, and reports exit statuses. It does not
 //! wait for nodes to be ready. Before the first start, the caller edits each `server.properties` and formats the
 //! directories.
+//!
+//! Only the combined fault tests use it. It is in this crate because it is built from the private `plan`, `ports`,
+//! `process` and `network` modules. The `ottla` binary does not call it.
 
 use std::io;
 use std::path::{Path, PathBuf};

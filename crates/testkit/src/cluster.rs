@@ -222,6 +222,23 @@ impl Cluster {
         run_ottla_at(self.bootstrap(), arguments, stdin)
     }
 
+    /// Creates a topic with `ottla topic create`. To wait for its replicas, call [`Self::wait_in_sync`].
+    pub fn create_topic(&self, topic: &str, partitions: u32, replicas: u32) -> Result<()> {
+        let partitions = partitions.to_string();
+        let replicas = replicas.to_string();
+        let arguments = [
+            "topic",
+            "create",
+            topic,
+            "--partitions",
+            &partitions,
+            "--replication-factor",
+            &replicas,
+        ];
+
+        self.run_ottla(&arguments, "").map(drop)
+    }
+
     /// The leader of the metadata quorum, as reported by `broker`.
     pub fn quorum_leader(&self, broker: u64) -> Option<u64> {
         let arguments = ["--timeout", "5", "quorum", "describe", "-o", "json"];

@@ -68,19 +68,31 @@ impl DiskCall {
     }
 }
 
-/// Makes process `pid` get `error` from one system call of kind `call` on a path under `dir`. The first `skipped`
-/// matching calls succeed. Returns the path of the failed call, or `None` if there was none within `timeout`.
+/// The system call that [`fail_disk_call`] fails, and how.
+#[derive(Debug)]
+pub struct DiskFault {
+    /// The kind of call.
+    pub call: DiskCall,
+    /// How many matching calls succeed first.
+    pub skipped: u64,
+    /// The OS error that the call returns.
+    pub error: io::Error,
+}
+
+/// Injects `fault` into one system call of process `pid` on a path under `dir`. Returns the path of the failed call, or
+/// `None` if there was none within `timeout`.
 ///
 /// # Errors
 /// The process cannot be traced, or has exited.
 pub fn fail_disk_call(
     pid: u32,
-    (call, skipped): (DiskCall, u64),
-    error: io::Error,
+    fault: DiskFault,
     dir: &Path,
     timeout: Duration,
 ) -> Result<Option<PathBuf>> {
+    let DiskFault { call, skipped, error } = fault;
     let code = error.raw_os_error().context("the error must be an OS error")?;
+
     // Use a dedicated thread, because tracing stops when that thread exits.
     std::thread::scope(|scope| {
         let tracer = scope.spawn(|| trace_and_fail(pid, call, skipped, code, dir, timeout));
@@ -211,7 +223,8 @@ mod tests {
         wait_until("the first line", Duration::from_secs(10), || file.exists()).unwrap();
         let full = io::Error::from_raw_os_error(libc::ENOSPC);
         let timeout = Duration::from_secs(10);
-        let failed = fail_disk_call(process.pid(), (DiskCall::Write, 3), full, &file, timeout);
+        let fault = DiskFault { call: DiskCall::Write, skipped: 3, error: full };
+        let failed = fail_disk_call(process.pid(), fault, &file, timeout);
         assert_eq!(failed.unwrap(), Some(file.clone()));
         // The disk-full message differs between shells.
         wait_until("an error message", timeout, || process.output().contains("error")).unwrap();

@@ -15,7 +15,7 @@ use crate::binary::ottla_binary;
 use crate::cluster::run_ottla_within;
 use crate::files::matching_files;
 use crate::java::{ClassArchive, Java, SMALL_BROKER_FLAGS, run_with_timeout};
-use crate::ports::free_port;
+use crate::ports::{free_address, free_port};
 use crate::probe::responds_to_api_versions;
 use crate::process::Process;
 use crate::temp_dir::TempDir;
@@ -170,8 +170,8 @@ impl Node {
     /// Creates a directory with a `server.properties`; nothing is formatted or started.
     pub fn prepare(options: NodeOptions) -> Result<Self> {
         let dir = TempDir::new("node")?;
-        let bootstrap = format!("127.0.0.1:{}", free_port()?);
-        let controller = format!("127.0.0.1:{}", free_port()?);
+        let bootstrap = free_address()?;
+        let controller = free_address()?;
         let mut properties = default_properties(dir.path(), &bootstrap, &controller);
         set_role_listeners(&mut properties, &options, &bootstrap, &controller);
         for (name, value) in &options.properties {
@@ -338,7 +338,7 @@ impl Node {
     /// Gives a stopped node's controller listener a new port. The configs of other nodes keep the old port.
     pub fn change_controller_port(&mut self) -> Result<()> {
         ensure!(self.process.is_none(), "the node is still running");
-        let to = format!("127.0.0.1:{}", free_port()?);
+        let to = free_address()?;
         let file = self.properties_file();
         std::fs::write(&file, std::fs::read_to_string(&file)?.replace(&self.controller, &to))?;
         if self.bootstrap == self.controller {
@@ -376,6 +376,11 @@ impl Node {
     /// Runs an `ottla` command line, split at spaces, against this node; fails unless the command succeeds.
     pub fn ottla(&self, line: &str, stdin: &str) -> Result<String> {
         run_ottla_within(&self.bootstrap, &Vec::from_iter(line.split(' ')), stdin, COMMAND_TIMEOUT)
+    }
+
+    /// Creates a topic with the default replication factor.
+    pub fn create_topic(&self, topic: &str, partitions: u32) -> Result<()> {
+        self.ottla(&format!("topic create {topic} --partitions {partitions}"), "").map(drop)
     }
 
     /// The values of all records in a topic, one per line.

@@ -17,6 +17,11 @@ const MAX_PORT: u16 = 32_768;
 /// Ports in a block, including the one that reserves it.
 const BLOCK_SIZE: u16 = 64;
 
+/// Returns `127.0.0.1:PORT` with a [`free_port`].
+pub fn free_address() -> Result<String> {
+    Ok(format!("127.0.0.1:{}", free_port()?))
+}
+
 /// Returns a free loopback port; no port is returned twice.
 pub fn free_port() -> Result<u16> {
     static PORTS: Mutex<PortAllocator> =

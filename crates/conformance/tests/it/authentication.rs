@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::{ClientError, Driver};
-use ottla_testkit::{Node, NodeKind, NodeOptions};
+use ottla_testkit::{Node, NodeKind, NodeOptions, tls_store_path};
 use serde_json::{Value, json};
 
 use crate::client_matrix::columns::CapabilityResult;
@@ -102,12 +102,6 @@ struct SecuredNode {
     expired: String,
 }
 
-/// Returns the path of a test key store in the `tls` crate, whose README describes how it was generated. Every password
-/// is `secret`.
-fn store_path(name: &str) -> String {
-    format!("{}/../tls/tests/stores/{name}", env!("CARGO_MANIFEST_DIR"))
-}
-
 impl SecuredNode {
     fn start(kind: NodeKind) -> Result<Self> {
         let package = "org.apache.kafka.common.security";
@@ -120,21 +114,21 @@ impl SecuredNode {
                 "listener.name.users.plain.sasl.jaas.config",
                 &format!("{package}.plain.PlainLoginModule required user_ada=\"hush\";"),
             )
-            .with_property("ssl.keystore.location", &store_path("server.p12"))
+            .with_property("ssl.keystore.location", &tls_store_path("server.p12"))
             .with_property("ssl.keystore.type", "PKCS12")
             .with_property("ssl.keystore.password", "secret")
             .with_property("ssl.key.password", "secret")
-            .with_property("ssl.truststore.location", &store_path("trust.p12"))
+            .with_property("ssl.truststore.location", &tls_store_path("trust.p12"))
             .with_property("ssl.truststore.type", "PKCS12")
             .with_property("ssl.truststore.password", "secret")
             .with_property("listener.name.certificates.ssl.client.auth", "required")
             .with_property(
                 "listener.name.expired.ssl.keystore.location",
-                &store_path("expired.p12"),
+                &tls_store_path("expired.p12"),
             )
             .with_property(
                 "listener.name.expired.ssl.truststore.location",
-                &store_path("other-trust.p12"),
+                &tls_store_path("other-trust.p12"),
             );
         for mechanism in &MECHANISMS[1..] {
             let scram = format!("{mechanism}=[name=ada,password=hush]");
@@ -157,7 +151,7 @@ impl SecuredNode {
 fn sasl_settings(mechanism: &str) -> Value {
     json!({
         "mechanism": mechanism, "user": "ada", "password": "hush",
-        "authority": store_path("ca.pem"), "truststore": store_path("trust.p12"),
+        "authority": tls_store_path("ca.pem"), "truststore": tls_store_path("trust.p12"),
     })
 }
 
@@ -187,12 +181,12 @@ impl LibraryClient {
             cells.push(CapabilityResult::Supported.to_string());
         }
         let mut tls_settings = json!({
-            "authority": store_path("ca.pem"), "truststore": store_path("trust.p12"),
-            "identity": store_path("client.pem"), "keystore": store_path("client.p12"),
+            "authority": tls_store_path("ca.pem"), "truststore": tls_store_path("trust.p12"),
+            "identity": tls_store_path("client.pem"), "keystore": tls_store_path("client.p12"),
         });
         self.check_accepted(&secured.mtls, &tls_settings).context("client certificate")?;
-        tls_settings["authority"] = store_path("other-ca.pem").into();
-        tls_settings["truststore"] = store_path("other-trust.p12").into();
+        tls_settings["authority"] = tls_store_path("other-ca.pem").into();
+        tls_settings["truststore"] = tls_store_path("other-trust.p12").into();
         self.check_rejected(&secured.mtls, &tls_settings)
             .context("server certificate from an untrusted CA")?;
         self.check_rejected(&secured.expired, &tls_settings)

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use ottla_conformance::{NodeFixture, ensure_java};
 use ottla_testkit::{NodeOptions, ottla_binary, wait_until};
 use serde_json::{Value, json};
@@ -49,17 +49,6 @@ fn wait_for_state(setup: &mut NodeFixture, state: &str) -> Result<Value> {
     describe_group(setup)
 }
 
-fn consumed_count(setup: &mut NodeFixture) -> Result<i64> {
-    let seen = setup.call(json!({"do": "group.seen", "group": "g"}))?;
-    Ok(seen["records"].as_i64().unwrap_or(-1))
-}
-
-fn stop_member(setup: &mut NodeFixture, member: &str) -> Result<()> {
-    let state = setup.call(json!({"do": "member.stop", "member": member}))?;
-    ensure!(state["error"] == Value::Null, "{member}: {state}");
-    Ok(())
-}
-
 /// Members join and leave, and the broker is killed in between; every acknowledged record is delivered.
 #[test]
 fn members_rebalance_under_load_and_broker_kills() -> Result<()> {
@@ -85,19 +74,19 @@ fn members_rebalance_under_load_and_broker_kills() -> Result<()> {
         setup.node.kill9()?;
         setup.node.restart()?;
         assert_eq!(describe_group(&mut setup)?, before);
-        stop_member(&mut setup, "a")?;
+        setup.stop_member("a")?;
         setup.wait_for_balance(&["b", "c"], 6)?;
         let load = setup.call(json!({"do": "load.stop", "load": "l"}))?;
         assert_eq!(load["failures"], json!({}));
         let written = setup.call(json!({"do": "load.verify", "load": "l"}))?;
-        let total = written["found"].as_i64().unwrap_or(-1);
+        let total = written["found"].as_u64().with_context(|| written.to_string())?;
         ensure!(total > 1000, "{written}");
         wait_until("every record", TIMEOUT, || {
-            consumed_count(&mut setup).is_ok_and(|count| count == total)
+            setup.driver.consumed_count("g").is_ok_and(|count| count == total)
         })
-        .map_err(|e| e.context(format!("{:?} of {total}", consumed_count(&mut setup))))?;
-        stop_member(&mut setup, "b")?;
-        stop_member(&mut setup, "c")?;
+        .map_err(|e| e.context(format!("{:?} of {total}", setup.driver.consumed_count("g"))))?;
+        setup.stop_member("b")?;
+        setup.stop_member("c")?;
         assert_eq!(describe_group(&mut setup)?["state"], json!("Empty"));
         setup.node.stop()?;
         setup.node.restart()?;
@@ -119,7 +108,7 @@ fn static_member_rejoins_with_its_assignment() -> Result<()> {
     setup.wait_for_balance(&["a", "b"], 4)?;
     let before = wait_for_state(&mut setup, "Stable")?;
     let old_assignment = setup.assignment("b");
-    stop_member(&mut setup, "b")?;
+    setup.stop_member("b")?;
     // A static member that leaves keeps its assignment until its session times out.
     let after_leave = describe_group(&mut setup)?;
     let epochs = |group: &Value| {
@@ -144,7 +133,7 @@ fn static_member_rejoins_with_its_assignment() -> Result<()> {
         state["error"].as_str().is_some_and(|e| e.starts_with("UnreleasedInstanceIdException"))
     })?;
     // A static member that does not return loses its partitions after its session timeout.
-    stop_member(&mut setup, "b2")?;
+    setup.stop_member("b2")?;
     setup.wait_for_balance(&["a"], 4)
 }
 
@@ -210,7 +199,7 @@ fn tools_describe_the_group() -> Result<()> {
     setup.call(json!({"do": "produce", "topic": "shown", "generate": {"count": 20, "size": 10, "partitions": 2}}))?;
     join(&mut setup, "a", &json!(["shown"]), &json!({"client.id": "someone"}))?;
     wait_until("all records", TIMEOUT, || {
-        consumed_count(&mut setup).is_ok_and(|count| count == 20)
+        setup.driver.consumed_count("g").is_ok_and(|count| count == 20)
     })?;
     let described = wait_for_state(&mut setup, "Stable")?;
     let member = &described["members"][0];
@@ -251,7 +240,7 @@ fn tools_describe_the_group() -> Result<()> {
     let busy =
         setup.driver.expect_error(&json!({"do": "deleteConsumerGroups", "groups": ["g"]}))?;
     assert_eq!(busy.error, "GroupNotEmptyException");
-    stop_member(&mut setup, "a")?;
+    setup.stop_member("a")?;
     assert_eq!(describe_with_ottla(&setup)?["state"], json!("Empty"));
     setup.call(json!({"do": "deleteConsumerGroups", "groups": ["g"]}))?;
     assert_eq!(setup.call(json!({"do": "listGroups"}))?, json!({}));
@@ -294,7 +283,7 @@ fn group_upgrades_and_downgrades_its_protocol() -> Result<()> {
         setup.node.kill9()?;
         setup.node.restart()?;
         join(&mut setup, "c", &topic, &classic)?;
-        stop_member(&mut setup, "b")?;
+        setup.stop_member("b")?;
         setup.wait_for_balance(&["a", "c", "new"], 6)?;
         let mixed = wait_for_state(&mut setup, "Stable")?;
         let mut upgraded: Vec<String> = mixed["members"]
@@ -305,19 +294,19 @@ fn group_upgrades_and_downgrades_its_protocol() -> Result<()> {
             .collect();
         upgraded.sort();
         assert_eq!(upgraded, ["false", "false", "true"]);
-        stop_member(&mut setup, "new")?;
+        setup.stop_member("new")?;
         setup.wait_for_balance(&["a", "c"], 6)?;
         assert_eq!(wait_for_state(&mut setup, "Stable")?["type"], json!("Classic"));
         let load = setup.call(json!({"do": "load.stop", "load": "l"}))?;
         assert_eq!(load["failures"], json!({}));
         let written = setup.call(json!({"do": "load.verify", "load": "l"}))?;
-        let total = written["found"].as_i64().unwrap_or(-1);
+        let total = written["found"].as_u64().with_context(|| written.to_string())?;
         wait_until("every record", TIMEOUT, || {
-            consumed_count(&mut setup).is_ok_and(|count| count == total)
+            setup.driver.consumed_count("g").is_ok_and(|count| count == total)
         })
-        .map_err(|e| e.context(format!("{:?} of {total}", consumed_count(&mut setup))))?;
-        stop_member(&mut setup, "a")?;
-        stop_member(&mut setup, "c")?;
+        .map_err(|e| e.context(format!("{:?} of {total}", setup.driver.consumed_count("g"))))?;
+        setup.stop_member("a")?;
+        setup.stop_member("c")?;
     }
     Ok(())
 }

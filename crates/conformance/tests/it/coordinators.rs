@@ -37,8 +37,7 @@ fn start_cluster() -> Result<Cluster> {
         "replica.lag.time.max.ms=3000",
     ];
     let cluster = Cluster::start(3, &overrides)?;
-    let create = ["topic", "create", TOPIC, "--partitions", "4", "--replication-factor", "3"];
-    cluster.run_ottla(&create, "")?;
+    cluster.create_topic(TOPIC, 4, 3)?;
     Ok(cluster)
 }
 

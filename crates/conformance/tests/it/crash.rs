@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::{NodeFixture, ensure_java, repetitions};
-use ottla_testkit::{NodeKind, Random, ReplayHint, seed, wait_until};
-use serde_json::{Value, json};
+use ottla_testkit::{NodeKind, Random, ReplayHint, seed};
+use serde_json::json;
 
 /// The upper bound for the median time from restarting a killed node until it accepts records.
 const MAX_RECOVERY_TIME: Duration = Duration::from_secs(1);
@@ -29,12 +29,13 @@ fn acknowledged_records_survive_kills() -> Result<()> {
     let mut recovery_times = Vec::new();
     for kill in 0..kills {
         let records_before_kill = 200 + random.below(2000);
-        wait_for_more_acks(&mut setup, records_before_kill)
+        setup
+            .wait_for_more_acks("l", records_before_kill)
             .with_context(|| format!("before kill {kill}"))?;
         setup.node.kill9()?;
         let started = Instant::now();
         setup.node.restart()?;
-        wait_for_more_acks(&mut setup, 1).with_context(|| format!("after kill {kill}"))?;
+        setup.wait_for_more_acks("l", 1).with_context(|| format!("after kill {kill}"))?;
         recovery_times.push(started.elapsed());
     }
     let load = setup.call(json!({"do": "load.stop", "load": "l"}))?;
@@ -62,7 +63,7 @@ fn clean_shutdown_is_fast_and_loses_no_records() -> Result<()> {
     let mut setup = NodeFixture::start()?;
     setup.create_topic("crash", 3)?;
     start_load(&mut setup)?;
-    wait_for_more_acks(&mut setup, 2000)?;
+    setup.wait_for_more_acks("l", 2000)?;
     let elapsed = setup.node.stop()?;
     ensure!(
         setup.node.kind() == NodeKind::Kafka || elapsed < Duration::from_secs(5),
@@ -76,7 +77,7 @@ fn clean_shutdown_is_fast_and_loses_no_records() -> Result<()> {
         "no clean-shutdown marker"
     );
     setup.node.restart()?;
-    wait_for_more_acks(&mut setup, 500)?;
+    setup.wait_for_more_acks("l", 500)?;
     setup.call(json!({"do": "load.stop", "load": "l"}))?;
     let report = setup.call(json!({"do": "load.verify", "load": "l"}))?;
     for anomaly in ["lost", "duplicated", "reordered", "misplaced"] {
@@ -97,20 +98,4 @@ fn start_load(setup: &mut NodeFixture) -> Result<()> {
     });
     setup.call(json!({"do": "load.start", "load": "l", "topic": "crash", "partitions": 3, "per_second": 4000, "config": config}))?;
     Ok(())
-}
-
-fn acknowledged_count(setup: &mut NodeFixture) -> u64 {
-    let state = setup.driver.call(&json!({"do": "load.state", "load": "l"}));
-    state.unwrap_or(Value::Null)["acknowledged"].as_u64().unwrap_or(0)
-}
-
-fn wait_for_more_acks(setup: &mut NodeFixture, count: u64) -> Result<()> {
-    let goal = acknowledged_count(setup) + count;
-    let waited = wait_until("acknowledged records", Duration::from_secs(90), || {
-        acknowledged_count(setup) >= goal
-    });
-    waited.with_context(|| {
-        let state = setup.driver.call(&json!({"do": "load.state", "load": "l"}));
-        format!("{state:?}\n{}", setup.node.output_tail())
-    })
 }

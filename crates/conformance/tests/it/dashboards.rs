@@ -6,10 +6,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use ottla_conformance::http_request;
+use ottla_conformance::{http_request, link_tools};
 use ottla_testkit::{
-    Node, NodeKind, NodeOptions, Process, TempDir, free_port, ottla_binary, peer_path, report_skip,
-    run_ottla_at, run_with_timeout, wait_until,
+    Node, NodeKind, NodeOptions, Process, TempDir, free_address, ottla_binary, peer_path,
+    report_skip, run_ottla_at, run_with_timeout, wait_until,
 };
 use serde_json::Value as Json;
 
@@ -47,7 +47,7 @@ impl Fixture {
         else {
             return Ok(None);
         };
-        let metrics = format!("127.0.0.1:{}", free_port()?);
+        let metrics = free_address()?;
         let options = NodeOptions::default().with_property("ottla.http.listener", &metrics);
         let bucket = TempDir::new("bucket")?;
         let options = options
@@ -66,7 +66,7 @@ impl Fixture {
              scrape_configs: [{{job_name: ottla, static_configs: [{{targets: ['{metrics}']}}]}}]\n"
         );
         std::fs::write(&config, text)?;
-        let address = format!("127.0.0.1:{}", free_port()?);
+        let address = free_address()?;
         let mut command = Command::new(binary);
         command.arg(format!("--config.file={}", config.display()));
         command.arg(format!("--storage.tsdb.path={}", dir.join("data").display()));
@@ -168,7 +168,7 @@ fn every_panel_query_returns_data() -> Result<()> {
     run_ottla_at(fixture.node.bootstrap(), &Vec::from_iter(tiered.split(' ')), "")?;
     // A share group reports lag only while it has a member.
     let links = fixture.node.dir();
-    run_with_timeout(Command::new(ottla_binary()?).arg("link-tools").arg(links), "", TIMEOUT)?;
+    link_tools(links)?;
     let mut member = Command::new(links.join("kafka-console-share-consumer.sh"));
     member.args(["--bootstrap-server", fixture.node.bootstrap(), "--topic", "narrow"]);
     let _member = Process::start(&mut member, &links.join("member.log"))?;

@@ -32,8 +32,3 @@ fn start_cluster() -> Result<Cluster> {
     ];
     Cluster::start(3, &overrides)
 }
-
-fn create_topic(cluster: &Cluster, topic: &str, partitions: &str) -> Result<()> {
-    let args = ["topic", "create", topic, "--partitions", partitions, "--replication-factor", "3"];
-    cluster.run_ottla(&args, "").map(drop)
-}

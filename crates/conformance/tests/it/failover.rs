@@ -30,21 +30,15 @@ fn start_cluster() -> Result<Cluster> {
         "broker.heartbeat.interval.ms=500",
     ];
     let cluster = Cluster::start(3, &overrides)?;
-    let partitions = PARTITIONS.to_string();
-    let create = ["topic", "create", TOPIC, "--partitions", &partitions];
-    cluster.run_ottla(&[&create[..], &["--replication-factor", "3"]].concat(), "")?;
+    cluster.create_topic(TOPIC, PARTITIONS.try_into()?, 3)?;
     Ok(cluster)
 }
 
-/// Returns how many distinct records the group has read.
-fn consumed_count(driver: &mut Driver) -> Result<u64> {
-    let seen = driver.call(&json!({"do": "group.seen", "group": "g"}))?;
-    seen["records"].as_u64().with_context(|| seen.to_string())
-}
-
 fn wait_for_progress(driver: &mut Driver) -> Result<()> {
-    let goal = consumed_count(driver)? + PROGRESS_RECORDS;
-    wait_until("more records", TIMEOUT, || consumed_count(driver).is_ok_and(|count| goal <= count))
+    let goal = driver.consumed_count("g")? + PROGRESS_RECORDS;
+    wait_until("more records", TIMEOUT, || {
+        driver.consumed_count("g").is_ok_and(|count| goal <= count)
+    })
 }
 
 /// Kills leaders while a producer writes and a group member consumes. Returns the producer's final report.
@@ -63,12 +57,12 @@ fn kill_leaders(cluster: &Cluster, driver: &mut Driver) -> Result<Value> {
     let load = driver.call(&json!({"do": "load.stop", "load": "l"}))?;
     let sent = load["acknowledged"].as_u64().with_context(|| load.to_string())?;
     wait_until("all records to be consumed", TIMEOUT, || {
-        consumed_count(driver).is_ok_and(|count| sent <= count)
+        driver.consumed_count("g").is_ok_and(|count| sent <= count)
     })?;
     ensure!(
-        consumed_count(driver)? == sent,
+        driver.consumed_count("g")? == sent,
         "consumed {} records, but the producer reported {load}",
-        consumed_count(driver)?
+        driver.consumed_count("g")?
     );
     Ok(load)
 }

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_conformance::RawClient;
+use ottla_conformance::produce_requests::build_produce_request_with_batch;
 use ottla_protocol::{
     ApiKey, CreateTopicsRequest, CreateTopicsResponse, DeleteRecordsRequest, DeleteRecordsResponse,
-    FetchRequest, FetchResponse, ProduceRequest, ProduceResponse, create_topics_request,
-    delete_records_request, fetch_request, fetch_response, produce_request,
+    FetchRequest, FetchResponse, ProduceResponse, create_topics_request, delete_records_request,
+    fetch_request, fetch_response,
 };
 use ottla_record::{BatchBuilder, Compression};
 use ottla_testkit::{Node, NodeKind, NodeOptions, wait_for};
@@ -40,19 +41,8 @@ fn produce(client: &mut RawClient) -> Result<()> {
     for value in [b"one", b"two", b"six"] {
         batch.push_pair(Timestamp(1), None, Some(value));
     }
-    let partition =
-        produce_request::PartitionProduceData { index: 0, records: Some(batch.build()?.into()) };
-    let topic = produce_request::TopicProduceData {
-        name: TOPIC.into(),
-        partition_data: [partition].into_iter().collect(),
-        ..Default::default()
-    };
-    let request = ProduceRequest {
-        acks: -1,
-        timeout_ms: 30_000,
-        topic_data: [topic].into_iter().collect(),
-        ..Default::default()
-    };
+    let request = build_produce_request_with_batch((TOPIC, 0), -1, batch.build()?);
+
     let response: ProduceResponse = client.call(ApiKey::Produce, 9, &request)?;
     let code = response.responses[0].partition_responses[0].error_code;
     ensure!(code == 0, "produce returned error {code}");

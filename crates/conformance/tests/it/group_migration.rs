@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use ottla_conformance::{NodeFixture, ensure_java};
 use ottla_testkit::{NodeKind, NodeOptions, wait_until};
 use serde_json::{Value, json};
@@ -83,7 +83,7 @@ fn check_consumer_joins_classic_group(setup: &mut NodeFixture, policy: &Policy) 
     if policy.allows_upgrade {
         setup.wait_for_balance(&["old", "new"], 4)?;
         wait_for_group_type(setup, "was-classic", "Consumer")?;
-        stop_member(setup, "new")?;
+        setup.stop_member("new")?;
         wait_for_group_type(
             setup,
             "was-classic",
@@ -98,7 +98,7 @@ fn check_consumer_joins_classic_group(setup: &mut NodeFixture, policy: &Policy) 
         wait_for_group_type(setup, "was-classic", "Classic")?;
         setup.wait_for_balance(&["old"], 4)?;
     }
-    stop_member(setup, "old")
+    setup.stop_member("old")
 }
 
 fn check_classic_member_joins_consumer_group(
@@ -116,7 +116,7 @@ fn check_classic_member_joins_consumer_group(
     }
     setup.wait_for_balance(&["first", "second"], 4)?;
     wait_for_group_type(setup, "was-consumer", "Consumer")?;
-    stop_member(setup, "first")?;
+    setup.stop_member("first")?;
     wait_for_group_type(
         setup,
         "was-consumer",
@@ -126,11 +126,11 @@ fn check_classic_member_joins_consumer_group(
         setup.wait_for_balance(&["second"], 4)?;
     }
     // An empty group accepts members of either protocol, regardless of the policy.
-    stop_member(setup, "second")?;
+    setup.stop_member("second")?;
     join(setup, "static", "was-consumer", "classic")?;
     setup.wait_for_balance(&["static"], 4)?;
     wait_for_group_type(setup, "was-consumer", "Classic")?;
-    stop_member(setup, "static")
+    setup.stop_member("static")
 }
 
 /// Joins the group; the member called `static` gets a `group.instance.id`.
@@ -145,12 +145,6 @@ fn join(setup: &mut NodeFixture, member: &str, group: &str, protocol: &str) -> R
     }
     let start = json!({"do": "member.start", "member": member, "group": group, "topics": ["t"], "config": config});
     setup.call(start).map(drop)
-}
-
-fn stop_member(setup: &mut NodeFixture, member: &str) -> Result<()> {
-    let state = setup.call(json!({"do": "member.stop", "member": member}))?;
-    ensure!(state["error"] == Value::Null, "{member}: {state}");
-    Ok(())
 }
 
 fn wait_for_group_type(setup: &mut NodeFixture, group: &str, expected: &str) -> Result<()> {

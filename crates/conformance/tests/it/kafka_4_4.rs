@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::script::{Endpoint, ScriptRunner};
-use ottla_conformance::{Driver, ensure_java, tool_class};
+use ottla_conformance::{Driver, ensure_java, link_tools, tool_class};
 use ottla_testkit::{
-    Cluster, Java, Node, NodeKind, NodeOptions, TempDir, ottla_binary, run_with_timeout, wait_until,
+    Cluster, Java, Node, NodeKind, NodeOptions, TempDir, run_with_timeout, wait_until,
 };
 use serde_json::{Value, json};
 
@@ -184,11 +184,7 @@ fn cidr_acls_and_controller_unregistration_need_the_4_4_metadata_version() -> Re
 #[test]
 fn retired_controller_is_removed_and_unregistered() -> Result<()> {
     let (cluster, links) = (Cluster::start_with_separate_roles(1, 3, &[])?, TempDir::new("links")?);
-    run_with_timeout(
-        Command::new(ottla_binary()?).arg("link-tools").arg(links.path()),
-        "",
-        TIMEOUT,
-    )?;
+    link_tools(links.path())?;
     let tool = |name: &str, line: &str| -> Result<String> {
         let line = line.replace("{bs}", &format!("--bootstrap-server {}", cluster.bootstrap()));
         let output = run_with_timeout(

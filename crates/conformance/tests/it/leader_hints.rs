@@ -11,7 +11,7 @@ use ottla_protocol::{
 };
 use ottla_testkit::{Cluster, run_ottla_at, wait_until};
 use ottla_types::{ErrorCode, Uuid};
-use serde_json::{Value, json};
+use serde_json::json;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -126,7 +126,7 @@ fn start_cluster() -> Result<Cluster> {
 #[test]
 fn non_leader_returns_the_current_leader() -> Result<()> {
     let cluster = start_cluster()?;
-    cluster.run_ottla(&["topic", "create", "two", "-p", "1", "-r", "2"], "")?;
+    cluster.create_topic("two", 1, 2)?;
     let replicas = cluster.wait_in_sync("two")?[0].replicas.clone();
     let (leader, other) = (replicas[0], replicas[1]);
     let non_replica = 6 - leader - other;
@@ -162,7 +162,7 @@ fn non_leader_returns_the_current_leader() -> Result<()> {
 
 /// The leader changes while a produce request waits for replication.
 fn check_leader_change_during_produce(cluster: &Cluster) -> Result<()> {
-    cluster.run_ottla(&["topic", "create", "three", "-p", "1", "-r", "3"], "")?;
+    cluster.create_topic("three", 1, 3)?;
     let replicas = cluster.wait_in_sync("three")?[0].replicas.clone();
     let (id, leader) = (topic_id(cluster, "three")?, cluster.bootstrap_of(replicas[0]).to_owned());
     cluster.pause(replicas[2])?;
@@ -184,17 +184,12 @@ fn check_leader_change_during_produce(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-fn acknowledged_count(driver: &mut Driver) -> u64 {
-    let state = driver.call(&json!({"do": "load.state", "load": "l"}));
-    state.unwrap_or(Value::Null)["acknowledged"].as_u64().unwrap_or(0)
-}
-
 /// With a one-minute retry backoff, the Java producer can follow a leader change in time only through the leader hint.
 #[test]
 fn producer_follows_the_leader_without_a_metadata_refresh() -> Result<()> {
     ensure_java!();
     let cluster = start_cluster()?;
-    cluster.run_ottla(&["topic", "create", "moves", "-p", "1", "-r", "2"], "")?;
+    cluster.create_topic("moves", 1, 2)?;
     cluster.wait_in_sync("moves")?;
     let mut driver = Driver::start(cluster.bootstrap())?;
     let minute = "60000";
@@ -204,8 +199,8 @@ fn producer_follows_the_leader_without_a_metadata_refresh() -> Result<()> {
         "max.in.flight.requests.per.connection": "1"});
     driver.call(&json!({"do": "load.start", "load": "l", "topic": "moves", "partitions": 1, "per_second": 200, "config": config}))?;
     let wait_for_more = |driver: &mut Driver| {
-        let goal = acknowledged_count(driver) + 400;
-        wait_until("acknowledged records", TIMEOUT, || acknowledged_count(driver) >= goal)
+        let goal = driver.acknowledged_count("l") + 400;
+        wait_until("acknowledged records", TIMEOUT, || driver.acknowledged_count("l") >= goal)
     };
     wait_for_more(&mut driver)?;
 

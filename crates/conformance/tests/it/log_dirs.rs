@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use ottla_conformance::{NodeFixture, ensure_java};
 use ottla_testkit::{NodeOptions, TempDir, wait_until};
 use serde_json::{Value, json};
@@ -24,17 +24,6 @@ fn set_log_dir_move_throttle(setup: &mut NodeFixture, bytes: &str) -> Result<()>
     Ok(())
 }
 
-fn acknowledged_count(setup: &mut NodeFixture) -> u64 {
-    let state = setup.driver.call(&json!({"do": "load.state", "load": "l"}));
-    state.unwrap_or(Value::Null)["acknowledged"].as_u64().unwrap_or(0)
-}
-
-fn wait_for_more_acks(setup: &mut NodeFixture, count: u64) -> Result<()> {
-    let goal = acknowledged_count(setup) + count;
-    wait_until("acknowledged records", TIMEOUT, || acknowledged_count(setup) >= goal)
-        .with_context(|| setup.node.output_tail())
-}
-
 #[test]
 fn log_dir_move_survives_a_kill_without_data_loss() -> Result<()> {
     ensure_java!();
@@ -52,7 +41,7 @@ fn log_dir_move_survives_a_kill_without_data_loss() -> Result<()> {
         "retry.backoff.max.ms": "50",
     });
     setup.call(json!({"do": "load.start", "load": "l", "topic": "crash", "partitions": 1, "per_second": 2000, "config": config}))?;
-    wait_for_more_acks(&mut setup, 2000)?;
+    setup.wait_for_more_acks("l", 2000)?;
     set_log_dir_move_throttle(&mut setup, "10000")?;
     let from = describe_replica(&mut setup)?;
     ensure!(from["future"].is_null(), "{from}");
@@ -66,7 +55,7 @@ fn log_dir_move_survives_a_kill_without_data_loss() -> Result<()> {
     ensure!(out.contains("\"isFuture\":true") && out.contains("\"isFuture\":false"), "{out}");
     setup.node.kill9()?;
     setup.node.restart()?;
-    wait_for_more_acks(&mut setup, 500)?;
+    setup.wait_for_more_acks("l", 500)?;
     let moving = describe_replica(&mut setup)?;
     assert_eq!((&moving["current"], &moving["future"]), (&from["current"], &json!(to)));
     set_log_dir_move_throttle(&mut setup, "1000000000")?;
@@ -74,10 +63,10 @@ fn log_dir_move_survives_a_kill_without_data_loss() -> Result<()> {
         describe_replica(&mut setup)
             .is_ok_and(|now| now["current"] == json!(to) && now["future"].is_null())
     })?;
-    wait_for_more_acks(&mut setup, 500)?;
+    setup.wait_for_more_acks("l", 500)?;
     setup.node.kill9()?;
     setup.node.restart()?;
-    wait_for_more_acks(&mut setup, 500)?;
+    setup.wait_for_more_acks("l", 500)?;
     assert_eq!(describe_replica(&mut setup)?["current"], json!(to));
     setup.call(json!({"do": "load.stop", "load": "l"}))?;
     let report = setup.call(json!({"do": "load.verify", "load": "l"}))?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::{NodeFixture, ensure_java};
-use ottla_testkit::{NodeKind, NodeOptions, free_port, http_get, wait_until};
+use ottla_testkit::{NodeKind, NodeOptions, free_address, http_get, wait_until};
 use serde_json::json;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -43,7 +43,7 @@ fn known_workload_is_counted_exactly() -> Result<()> {
     if NodeKind::under_test() == NodeKind::Kafka {
         return Ok(());
     }
-    let address = format!("127.0.0.1:{}", free_port()?);
+    let address = free_address()?;
     let mut setup = NodeFixture::start_with(
         NodeOptions::default().with_property("ottla.http.listener", &address),
     )?;
@@ -120,7 +120,7 @@ fn group_metrics_track_the_group_lifecycle() -> Result<()> {
     if NodeKind::under_test() == NodeKind::Kafka {
         return Ok(());
     }
-    let address = format!("127.0.0.1:{}", free_port()?);
+    let address = free_address()?;
     let mut setup = NodeFixture::start_with(
         NodeOptions::default().with_property("ottla.http.listener", &address),
     )?;

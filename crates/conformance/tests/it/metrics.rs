@@ -9,7 +9,7 @@ use ottla_protocol::{
     ApiKey, DescribeGroupsRequest, DescribeGroupsResponse, HeartbeatRequest, HeartbeatResponse,
     MetadataRequest, MetadataResponse, metadata_request::MetadataRequestTopic,
 };
-use ottla_testkit::{Node, NodeKind, NodeOptions, TempDir, free_port, run_ottla_at, wait_until};
+use ottla_testkit::{Node, NodeKind, NodeOptions, TempDir, free_address, run_ottla_at, wait_until};
 use serde_json::json;
 
 /// Returns all series with their current values.
@@ -58,7 +58,7 @@ fn known_workload_increases_metrics_exactly() -> Result<()> {
         // Kafka's metrics are available over JMX only.
         return Ok(());
     }
-    let address = format!("127.0.0.1:{}", free_port()?);
+    let address = free_address()?;
     let options = NodeOptions::default().with_property("ottla.http.listener", &address);
     let mut node = Node::start(NodeKind::Ottla, options)?;
     let mut well_behaved = WellBehavedClient::start(&node)?;
@@ -118,7 +118,7 @@ fn known_workload_increases_metrics_exactly() -> Result<()> {
 
 /// Starts a node that subscribes to all client metrics, with a push interval of one second.
 fn start_with_subscription() -> Result<(Node, String)> {
-    let address = format!("127.0.0.1:{}", free_port()?);
+    let address = free_address()?;
     let options = NodeOptions::default().with_property("ottla.http.listener", &address);
     let node = Node::start(NodeKind::Ottla, options)?;
     let all = ["--alter", "--name", "all", "--metrics", "*", "--interval", "1000"];

@@ -2,7 +2,7 @@
 #![allow(clippy::disallowed_methods, reason = "the test writes the files that the tools read")]
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use ottla_protocol::{
 };
 use ottla_testkit::{
     IdentityProvider, Java, Node, NodeKind, NodeOptions, Process, ProgramOutput, TempDir,
-    ottla_binary, peer_path, report_skip, run_with_timeout, wait_for,
+    ottla_binary, peer_path, report_skip, run_with_timeout, tls_store_path, wait_for,
 };
 use ottla_types::ErrorCode;
 use serde_json::json;
@@ -175,7 +175,7 @@ fn tokens_from_oidc_provider_are_accepted() -> Result<()> {
     let mut command = Command::new("node");
     command
         .arg(script)
-        .args(SIGNING_KEYS.map(|(_, file)| store_path(file)))
+        .args(SIGNING_KEYS.map(|(_, file)| tls_store_path(file)))
         .env("OTTLA_CLIENTS", &fetched);
     let process = Process::start(&mut command, &dir.path().join("log"))?;
     let name = wait_for("the identity provider", TIMEOUT, || {
@@ -211,10 +211,6 @@ fn tokens_from_oidc_provider_are_accepted() -> Result<()> {
 /// The algorithms and key files with which `bob` signs assertions.
 const SIGNING_KEYS: [(&str, &str); 2] = [("RS256", "version-1.pem"), ("ES256", "self-signed.pem")];
 
-fn store_path(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../tls/tests/stores").join(name)
-}
-
 /// Writes the config of a client that signs assertions. Returns the paths of the config and of the key.
 fn write_assertion_config(
     node: &Node,
@@ -223,7 +219,7 @@ fn write_assertion_config(
     file: &str,
 ) -> Result<(String, String)> {
     // Java rejects a key file that contains anything but the key.
-    let pem = fs::read_to_string(store_path(file))?;
+    let pem = fs::read_to_string(tls_store_path(file))?;
     let key = node.dir().join(file).display().to_string();
     fs::write(&key, pem.split("-----BEGIN CERT").next().context("key")?)?;
     let path = write_client_config(node, "bob", &endpoints.token_url, "scope=\"read\"")?;

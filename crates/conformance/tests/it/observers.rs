@@ -187,7 +187,7 @@ fn kafka_broker_replicates_the_metadata_log() -> Result<()> {
 #[test]
 fn follower_stops_reading_ahead_from_a_kafka_leader() -> Result<()> {
     ensure_java!();
-    let http = format!("127.0.0.1:{}", ottla_testkit::free_port()?);
+    let http = ottla_testkit::free_address()?;
     let mut ottla =
         Node::prepare(NodeOptions::default().with_property("ottla.http.listener", &http))?;
     ottla.format(NodeKind::Ottla)?;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::{RawClient, http_request};
-use ottla_testkit::{Node, NodeKind, NodeOptions, free_port, ottla_binary, run_with_timeout};
+use ottla_testkit::{Node, NodeKind, NodeOptions, free_address, ottla_binary, run_with_timeout};
 use serde_json::Value;
 
 /// Commands that give the node some state to report.
@@ -91,7 +91,7 @@ struct InterfaceCollector {
 
 impl InterfaceCollector {
     fn collect(binary: PathBuf) -> Result<BTreeSet<String>> {
-        let http = format!("127.0.0.1:{}", free_port()?);
+        let http = free_address()?;
         // Set a config key that has no effect, so that the output of `config check` includes a notice.
         let options = NodeOptions::default().with_property("share.coordinator.threads", "2");
         let mut node = Node::prepare(options.with_property("ottla.http.listener", &http))?;

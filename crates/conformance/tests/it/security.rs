@@ -12,7 +12,7 @@ mod stale_authorization;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use ottla_conformance::script::{self, Endpoint, ScriptRunner};
+use ottla_conformance::script::{Endpoint, ScriptRunner};
 use ottla_testkit::{Node, NodeOptions};
 use serde_json::{Value as Json, json};
 
@@ -64,14 +64,6 @@ fn connect_as_admin(node: &Node) -> Result<ScriptRunner> {
     connect_client(node, node.bootstrap(), None)
 }
 
-fn run_script(runner: &mut ScriptRunner, text: &str) -> Result<Json> {
-    let mut last = Json::Null;
-    for step in script::parse(text)? {
-        last = runner.execute(&step, *step.versions.start())?;
-    }
-    Ok(last)
-}
-
 fn acl(user: &str, permission: i8, operation: i8, (kind, name): (i8, &str)) -> Json {
     json!({
         "resourceType": kind, "resourceName": name, "resourcePatternType": 3, "principal": format!("User:{user}"),
@@ -81,8 +73,7 @@ fn acl(user: &str, permission: i8, operation: i8, (kind, name): (i8, &str)) -> J
 
 fn create_acls(admin: &mut ScriptRunner, acls: &[Json]) -> Result<()> {
     let request = json!({"creations": acls});
-    run_script(admin, &format!("CreateAcls 3 {request}\n  until results[0].errorCode = 0"))
-        .map(drop)
+    admin.run(&format!("CreateAcls 3 {request}\n  until results[0].errorCode = 0")).map(drop)
 }
 
 fn delete_acls_of(admin: &mut ScriptRunner, user: &str) -> Result<()> {
@@ -90,7 +81,7 @@ fn delete_acls_of(admin: &mut ScriptRunner, user: &str) -> Result<()> {
         "resourceTypeFilter": 1, "resourceNameFilter": null, "patternTypeFilter": 1,
         "principalFilter": format!("User:{user}"), "hostFilter": null, "operation": 1, "permissionType": 1,
     });
-    run_script(admin, &format!("DeleteAcls 3 {}", json!({"filters": [filter]}))).map(drop)
+    admin.run(&format!("DeleteAcls 3 {}", json!({"filters": [filter]}))).map(drop)
 }
 
 /// Sets dynamic broker configs. Returns the error message on failure.
@@ -103,10 +94,8 @@ fn alter_broker_configs(
     let configs = Vec::from_iter(configs.iter().map(set));
     let resource =
         json!({"resourceType": 4, "resourceName": broker.to_string(), "configs": configs});
-    let response = run_script(
-        admin,
-        &format!("IncrementalAlterConfigs 1 {}", json!({"resources": [resource]})),
-    )?;
+    let response =
+        admin.run(&format!("IncrementalAlterConfigs 1 {}", json!({"resources": [resource]})))?;
     let result = response["responses"].get(0).context("the response has no result")?;
     Ok((result["errorCode"] != 0).then(|| result["errorMessage"].to_string()))
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::script::{self, Endpoint, ScriptRunner};
-use ottla_conformance::{Driver, NodeFixture, ensure_java};
+use ottla_conformance::{Driver, NodeFixture, ensure_java, link_tools};
 use ottla_testkit::{
     Cluster, Node, NodeKind, NodeOptions, ottla_binary, run_with_timeout, wait_until,
 };
@@ -176,7 +176,7 @@ fn kafka_tools_manage_a_share_group_and_decode_its_state() -> Result<()> {
     assert!(groups("--delete --group turns")?.contains("was successful"));
 
     let links = setup.node.dir();
-    run_with_timeout(Command::new(ottla_binary()?).arg("link-tools").arg(links), "", TIMEOUT)?;
+    link_tools(links)?;
     for (topic, decoder, field) in [
         ("__share_group_state", "--share-group-state-decoder", "deliveryState"),
         ("__consumer_offsets", "--offsets-decoder", "initializedTopics"),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use ottla_conformance::script::{self, ScriptRunner};
-use ottla_testkit::{Node, NodeKind, NodeOptions, TempDir, free_port, http_get, wait_until};
+use ottla_testkit::{Node, NodeKind, NodeOptions, TempDir, free_address, http_get, wait_until};
 use serde_json::{Value, json};
 
 use crate::tiered_storage::prompt_options;
@@ -90,7 +90,7 @@ fn streams_group_member_gets_its_tasks() -> Result<()> {
 
 #[test]
 fn web_console_serves_its_page_and_lists_topics() -> Result<()> {
-    let address = format!("127.0.0.1:{}", free_port()?);
+    let address = free_address()?;
     let options = NodeOptions::default()
         .with_property("ottla.http.listener", &address)
         .with_property("ottla.console.mode", "read-only");

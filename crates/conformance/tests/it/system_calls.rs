@@ -4,11 +4,11 @@
 
 use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
-use ottla_codec::{RecordData, encode_to_bytes};
+use ottla_codec::encode_to_bytes;
 use ottla_conformance::WellBehavedClient;
+use ottla_conformance::produce_requests::build_produce_request_with_batch;
 use ottla_protocol::fetch_request::{FetchPartition, FetchTopic};
-use ottla_protocol::produce_request::{PartitionProduceData, TopicProduceData};
-use ottla_protocol::{ApiKey, FetchRequest, ProduceRequest};
+use ottla_protocol::{ApiKey, FetchRequest};
 use ottla_record::{BatchBuilder, Compression};
 use ottla_testkit::{Node, NodeKind, NodeOptions, count_system_calls};
 use ottla_types::Timestamp;
@@ -90,19 +90,8 @@ fn encode_produce_request(acks: i16) -> Result<Bytes> {
     for _ in 0..16 {
         builder.push_pair(now, None, Some(&[7; 1000]));
     }
-    let records = Some(RecordData::from(builder.build()?));
-    let partition = PartitionProduceData { index: 0, records };
-    let topic = TopicProduceData {
-        name: "honest".into(),
-        partition_data: [partition].into(),
-        ..TopicProduceData::default()
-    };
-    let request = ProduceRequest {
-        acks,
-        timeout_ms: 30_000,
-        topic_data: [topic].into(),
-        ..ProduceRequest::default()
-    };
+
+    let request = build_produce_request_with_batch(("honest", 0), acks, builder.build()?);
     Ok(encode_to_bytes(&request, 9)?)
 }
 

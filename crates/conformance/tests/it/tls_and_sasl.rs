@@ -6,16 +6,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_conformance::{ensure_java, run_tool};
-use ottla_testkit::{Node, NodeKind, NodeOptions, wait_until};
+use ottla_testkit::{Node, NodeKind, NodeOptions, tls_store_path, wait_until};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 pub(crate) const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
-
-/// Returns the path of a test key store in the `tls` crate. Every password is `secret`.
-fn store_path(name: &str) -> String {
-    format!("{}/../tls/tests/stores/{name}", env!("CARGO_MANIFEST_DIR"))
-}
 
 /// Returns options for a node with a plaintext listener and a SASL_SSL listener `SECURE` for the users `ada` and `bob`.
 pub(crate) fn options() -> NodeOptions {
@@ -28,7 +23,7 @@ pub(crate) fn options() -> NodeOptions {
             "listener.name.secure.plain.sasl.jaas.config",
             &format!("{PLAIN} user_bob=\"b=b\";"),
         )
-        .with_property("ssl.keystore.location", &store_path("server.p12"))
+        .with_property("ssl.keystore.location", &tls_store_path("server.p12"))
         .with_property("ssl.keystore.type", "PKCS12")
         .with_property("ssl.keystore.password", "secret")
         .with_property("ssl.key.password", "secret");
@@ -40,7 +35,7 @@ pub(crate) fn options() -> NodeOptions {
 
 /// Returns the client properties for authenticating on the `SECURE` listener, with `prefix` before each key.
 pub(crate) fn client_settings(prefix: &str, mechanism: &str, jaas_config: &str) -> String {
-    let trust = store_path("trust.jks");
+    let trust = tls_store_path("trust.jks");
     let settings = [
         ("security.protocol", "SASL_SSL"),
         ("sasl.mechanism", mechanism),
@@ -125,11 +120,11 @@ pub(crate) fn cluster_node_options(id: &str) -> NodeOptions {
         .with_property("listener.name.secure.scram-sha-256.sasl.jaas.config", &format!("{SCRAM};"))
         .with_property("listener.name.secure.plain.sasl.jaas.config", &broker)
         .with_property("listener.name.controller.plain.sasl.jaas.config", &broker)
-        .with_property("ssl.keystore.location", &store_path("server.p12"))
+        .with_property("ssl.keystore.location", &tls_store_path("server.p12"))
         .with_property("ssl.keystore.type", "PKCS12")
         .with_property("ssl.keystore.password", "secret")
         .with_property("ssl.key.password", "secret")
-        .with_property("ssl.truststore.location", &store_path("trust.jks"))
+        .with_property("ssl.truststore.location", &tls_store_path("trust.jks"))
         .with_property("ssl.truststore.password", "secret")
         .with_property(
             "authorizer.class.name",

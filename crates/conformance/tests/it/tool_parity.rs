@@ -15,7 +15,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use ottla_conformance::{ToolRunner, ensure_java, tool_class};
+use ottla_conformance::{ToolRunner, ensure_java, link_tools, tool_class};
 use ottla_testkit::{
     Java, Node, NodeKind, NodeOptions, Process, ProgramOutput, TempDir, ottla_binary,
     run_with_timeout, wait_until,
@@ -76,12 +76,7 @@ fn tools_match_kafka() -> Result<()> {
 /// Creates a directory with a symlink for each tool.
 fn create_tool_links() -> Result<TempDir> {
     let links = TempDir::new("links")?;
-    let output = run_with_timeout(
-        Command::new(ottla_binary()?).arg("link-tools").arg(links.path()),
-        "",
-        TIMEOUT,
-    )?;
-    ensure!(output.code == Some(0), "{}{}", output.stdout, output.stderr);
+    link_tools(links.path())?;
     Ok(links)
 }
 

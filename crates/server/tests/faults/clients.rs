@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 
+use crate::random::env_number;
 use crate::workload::{Workload, WorkloadSpec};
 use crate::{TOPIC, ensure_no_anomalies, three_nodes_with_topic};
 
@@ -12,18 +13,13 @@ const CLIENT_LIFETIME: Duration = Duration::from_millis(700);
 /// A client with no successful operation for this long is considered stuck.
 const STUCK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Reads a number from an environment variable, which `cargo xtask healthy` may set, or returns `default`.
-fn env_number_or(variable: &str, default: u32) -> Result<u32> {
-    let text = std::env::var(variable).ok();
-    text.map_or(Ok(default), |text| text.parse().with_context(|| format!("{variable}={text}")))
-}
-
 /// J17: in a healthy cluster no offset is reused, no consumer rewinds, no client gets stuck, and all acknowledged
 /// records are read, however often clients are replaced.
 #[test]
 fn client_churn_causes_no_anomalies() -> Result<()> {
-    let duration = Duration::from_secs(env_number_or("OTTLA_HEALTHY_SECONDS", 4)?.into());
-    let clients = env_number_or("OTTLA_CLIENTS", 12)?.max(2);
+    // `cargo xtask healthy` sets these variables.
+    let duration = Duration::from_secs(env_number("OTTLA_HEALTHY_SECONDS")?.unwrap_or(4));
+    let clients = u32::try_from(env_number("OTTLA_CLIENTS")?.unwrap_or(12))?.max(2);
     let cluster = three_nodes_with_topic(6)?;
     let consumers = clients / 2;
     let load = WorkloadSpec {

@@ -228,7 +228,7 @@ fn replica_with_a_corrupt_last_batch_is_repaired() -> Result<()> {
     simulated!();
 
     let cluster = crate::start_cluster(3, &["replica.lag.time.max.ms=4000"])?;
-    cluster.run_ottla(&["topic", "create", TOPIC, "-p", "1", "-r", "3"], "")?;
+    cluster.create_topic(TOPIC, 1, 3)?;
     cluster.wait_in_sync(TOPIC)?;
     cluster.run_ottla(&["produce", TOPIC], "one\n")?;
     let preferred = first_partition_leader(&cluster)?;

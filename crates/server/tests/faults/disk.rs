@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::{
-    Cluster, DiskCall, Random, ReplayHint, case_count, fail_disk_call, ottla_binary,
+    Cluster, DiskCall, DiskFault, Random, ReplayHint, case_count, fail_disk_call, ottla_binary,
     run_with_timeout, seed,
 };
 use serde_json::Value;
@@ -89,13 +89,8 @@ fn single_disk_error_stops_at_most_one_node() -> Result<()> {
                     0
                 }
             };
-            let failed = fail_disk_call(
-                pid,
-                (call, skipped),
-                error,
-                &data_dir(&cluster, node),
-                CALL_TIMEOUT,
-            );
+            let fault = DiskFault { call, skipped, error };
+            let failed = fail_disk_call(pid, fault, &data_dir(&cluster, node), CALL_TIMEOUT);
             eprintln!("{description}: {failed:?}");
             workload.wait_progress(100)?;
             if cluster.pid(node).is_none() {

@@ -75,10 +75,7 @@ fn start_with_dedicated_controllers(brokers: u32, controllers: u32) -> Result<Cl
 
 /// Creates [`TOPIC`] and waits until all its replicas are in sync.
 fn create_topic(cluster: &Cluster, partitions: u32, replicas: u32) -> Result<()> {
-    let (partitions, replicas) = (partitions.to_string(), replicas.to_string());
-    let create_topic =
-        ["topic", "create", TOPIC, "--partitions", &partitions, "--replication-factor", &replicas];
-    cluster.run_ottla(&create_topic, "")?;
+    cluster.create_topic(TOPIC, partitions, replicas)?;
     cluster.wait_in_sync(TOPIC).map(drop)
 }
 

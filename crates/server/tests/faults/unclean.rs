@@ -55,7 +55,7 @@ fn unclean_election_happens_only_where_enabled() -> Result<()> {
         ],
     )?;
     for topic in TOPICS {
-        cluster.run_ottla(&["topic", "create", topic, "-p", "3", "-r", "3"], "")?;
+        cluster.create_topic(topic, 3, 3)?;
         cluster.wait_in_sync(topic)?;
         produce(&cluster, topic, 10)?;
     }

@@ -37,10 +37,6 @@ pub(crate) fn formatted_broker(id: usize, controller: &Node, options: NodeOption
     formatted_node(options.for_broker_of(controller).with_property("node.id", &id.to_string()))
 }
 
-pub(crate) fn create_topic(node: &Node, topic: &str, partitions: &str) -> Result<()> {
-    node.ottla(&format!("topic create {topic} --partitions {partitions}"), "").map(drop)
-}
-
 /// Waits until each of these brokers reports the topic to clients.
 fn wait_for_topic_on(nodes: &[Node], topic: &str) -> Result<()> {
     for node in nodes {
@@ -67,7 +63,7 @@ fn cluster_with_dedicated_controllers_survives_any_node_kill() -> Result<()> {
 
     let mut controllers = start_controllers(3, &NodeOptions::default())?;
     let mut brokers = start_brokers(3, &controllers[0], &NodeOptions::default())?;
-    create_topic(&brokers[0], "first", "6")?;
+    brokers[0].create_topic("first", 6)?;
     wait_for_topic_on(&brokers, "first")?;
     let all = brokers.bootstrap_servers();
     run_ok(&["-b", &all, "produce", "first"], "a\nb\nc\n")?;
@@ -86,14 +82,14 @@ fn cluster_with_dedicated_controllers_survives_any_node_kill() -> Result<()> {
         wait_until("another leader", TIMEOUT, || {
             quorum_leader(&brokers[round]).is_some_and(|current| current != leader_id)
         })?;
-        create_topic(&brokers[round], &name, "3")?;
+        brokers[round].create_topic(&name, 3)?;
         wait_for_topic_on(&brokers, &name)?;
         controllers[leader_id - 1].restart()?;
     }
 
     // One broker is killed, misses some changes, and resumes from its on-disk state.
     brokers[2].kill9()?;
-    create_topic(&brokers[0], "meanwhile", "1")?;
+    brokers[0].create_topic("meanwhile", 1)?;
     brokers[2].restart()?;
     wait_for_topic_on(&brokers, "meanwhile")?;
     ensure!(run_ok(&read, "")?.lines().count() == 3);
@@ -139,14 +135,14 @@ fn lagging_broker_catches_up_from_a_snapshot() -> Result<()> {
     let mut next = 0;
     wait_until("the log start offset to advance past a snapshot", TIMEOUT, || {
         next += 1;
-        create_topic(&first, &format!("many-{next:03}"), "50").is_ok() && !first_segment.exists()
+        first.create_topic(&format!("many-{next:03}"), 50).is_ok() && !first_segment.exists()
     })?;
     // Two brokers must fetch the snapshot: one whose log ends before it, and a new one without a log.
     late.restart()?;
     ensure!(!late.metadata_snapshots().is_empty(), "the broker fetched no snapshot");
     let new = start_broker(13, &controllers[0], NodeOptions::default())?;
     let mut nodes = [first, late, new];
-    create_topic(&nodes[1], "after", "1")?;
+    nodes[1].create_topic("after", 1)?;
     wait_for_topic_on(&nodes, "many-001")?;
     wait_for_topic_on(&nodes, "after")?;
     // After a restart, the broker loads its local snapshot and replays the log that follows it.

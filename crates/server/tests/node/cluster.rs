@@ -65,7 +65,7 @@ fn all_nodes_have_the_same_metadata_at_an_offset() -> Result<()> {
     binary();
     // Disable the periodic no-op records, so that the offsets do not change.
     let cluster = Cluster::start_with_separate_roles(2, 1, &["metadata.max.idle.interval.ms=0"])?;
-    cluster.run_ottla(&["topic", "create", "t", "--partitions", "6", "-r", "2"], "")?;
+    cluster.create_topic("t", 6, 2)?;
     let offset = "kafka_server_brokermetadatametrics_last_applied_record_offset";
     let values_of = |series: &str| -> Vec<_> {
         cluster.node_ids().into_iter().map(|node| metric(&cluster, node, series)).collect()

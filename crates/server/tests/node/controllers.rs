@@ -7,9 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::{Node, NodeKind, NodeOptions, NodeSetBuilder, Role, wait_until};
 use serde_json::Value;
 
-use crate::brokers::{
-    create_topic, describe_quorum, quorum_leader, start_broker, start_controllers,
-};
+use crate::brokers::{describe_quorum, quorum_leader, start_broker, start_controllers};
 use crate::support::{node_set, properties_path, run_ok, run_ottla};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -33,7 +31,7 @@ fn five_controllers_fail_over_quickly_after_losing_two() -> Result<()> {
         wait_until("a successor", Duration::from_secs(20), || {
             quorum_leader(&observer).is_some_and(|current| current != leader_id)
         })?;
-        create_topic(&observer, &format!("after-{round}"), "1")?;
+        observer.create_topic(&format!("after-{round}"), 1)?;
     }
     observer.stop().map(drop)
 }
@@ -55,7 +53,7 @@ fn controller_with_corrupt_files_does_not_vote_until_repaired() -> Result<()> {
     let mut controllers = start_controllers(3, &frequent_snapshots)?;
     let observer = start_broker(11, &controllers[0], NodeOptions::default())?;
     for number in 0..5 {
-        create_topic(&observer, &format!("topic-{number}"), "20")?;
+        observer.create_topic(&format!("topic-{number}"), 20)?;
     }
     let leader_id = quorum_leader(&observer).context("no leader")?;
     let victim = leader_id % 3;
@@ -80,7 +78,7 @@ fn controller_with_corrupt_files_does_not_vote_until_repaired() -> Result<()> {
         std::fs::write(&file, good)?;
     }
     // The quorum works without this node, which starts again once its files are restored.
-    create_topic(&observer, "meanwhile", "1")?;
+    observer.create_topic("meanwhile", 1)?;
 
     // It repairs the metadata log by itself, because `ottla-quorum.wal` still has all its batches.
     corrupt_file(&log.join("00000000000000000000.log"))?;
@@ -158,7 +156,7 @@ fn voters_join_and_leave_a_running_quorum() -> Result<()> {
     cluster.start_all()?;
     let observer = start_broker(11, &cluster[0], NodeOptions::default())?;
     let servers = ["-b", observer.bootstrap()];
-    create_topic(&observer, "first", "1")?;
+    observer.create_topic("first", 1)?;
     wait_for_voters(&observer, &[1])?;
     // New controllers are observers before they are added as voters.
     wait_until("the other nodes to become observers", TIMEOUT, || {
@@ -182,7 +180,7 @@ fn voters_join_and_leave_a_running_quorum() -> Result<()> {
     wait_until("another leader", TIMEOUT, || {
         quorum_leader(&observer).is_some_and(|current| current != 1)
     })?;
-    create_topic(&observer, "second", "1")?;
+    observer.create_topic("second", 1)?;
     run_ok(&[&servers[..], &["quorum", "remove", "1"]].concat(), "")?;
     wait_for_voters(&observer, &[2, 3])?;
     // After its restart, the removed voter discovers the new leader and follows it.
@@ -198,7 +196,7 @@ fn voters_join_and_leave_a_running_quorum() -> Result<()> {
     run_ok(&[&controllers[..], &["quorum", "remove", &leader_id.to_string()]].concat(), "")?;
     let remaining = if leader_id == 2 { 3 } else { 2 };
     wait_for_voters(&observer, &[remaining])?;
-    create_topic(&observer, "third", "1")
+    observer.create_topic("third", 1)
 }
 
 #[test]
@@ -207,7 +205,7 @@ fn controller_reports_its_changed_endpoint() -> Result<()> {
 
     let mut cluster = dynamic_quorum(3, &[]).start()?;
     let observer = start_broker(11, &cluster[0], NodeOptions::default())?;
-    create_topic(&observer, "first", "1")?;
+    observer.create_topic("first", 1)?;
     // Change the endpoint of a follower first, then of the leader.
     for is_leader in [false, true] {
         let leader_id = quorum_leader(&observer).context("no leader")? - 1;
@@ -229,7 +227,7 @@ fn controller_reports_its_changed_endpoint() -> Result<()> {
     wait_until("another leader", TIMEOUT, || {
         quorum_leader(&observer).is_some_and(|current| current != leader_id)
     })?;
-    create_topic(&observer, "second", "1")
+    observer.create_topic("second", 1)
 }
 
 #[test]
@@ -239,7 +237,7 @@ fn voter_with_replaced_disk_rejoins_with_auto_join() -> Result<()> {
     let mut cluster =
         dynamic_quorum(3, &[("controller.quorum.auto.join.enable", "true")]).start()?;
     let observer = start_broker(11, &cluster[0], NodeOptions::default())?;
-    create_topic(&observer, "first", "1")?;
+    observer.create_topic("first", 1)?;
     wait_for_voters(&observer, &[1, 2, 3])?;
     let leader_id = quorum_leader(&observer).context("no leader")?;
     let victim = leader_id % 3;
@@ -255,7 +253,7 @@ fn voter_with_replaced_disk_rejoins_with_auto_join() -> Result<()> {
         replica_ids(&described, true) == [1, 2, 3] && !described.to_string().contains(&old)
     })
     .with_context(|| format!("{described}\n{}", cluster[victim].output_tail()))?;
-    create_topic(&observer, "second", "1")
+    observer.create_topic("second", 1)
 }
 
 #[test]
@@ -280,5 +278,5 @@ fn static_quorum_upgrades_to_dynamic_online() -> Result<()> {
         "{described}"
     );
     controllers[2].kill9()?;
-    create_topic(&observer, "after", "1")
+    observer.create_topic("after", 1)
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use ottla_testkit::{
-    DescriptorLimit, DiskCall, JsonClient, Node, NodeOptions, fail_disk_call, free_port,
-    run_ottla_at, wait_until,
+    DescriptorLimit, DiskCall, DiskFault, JsonClient, Node, NodeOptions, fail_disk_call,
+    free_address, run_ottla_at, wait_until,
 };
 use serde_json::{Value, json};
 
@@ -22,7 +22,7 @@ const READ_AT_ONCE: std::ops::Range<usize> = 100..450;
 
 /// A node with a topic in which every append rolls a new segment, and the address of its HTTP listener.
 fn start_node_with_topic() -> Result<(Node, String)> {
-    let http = format!("127.0.0.1:{}", free_port()?);
+    let http = free_address()?;
     let node = running_node(NodeOptions::default().with_property("ottla.http.listener", &http))?;
     run_ottla_at(node.bootstrap(), &["topic", "create", "t", "--config", "segment.ms=1"], "")?;
     Ok((node, http))
@@ -212,9 +212,10 @@ fn exhausted_quota_or_file_table_does_not_fail_the_log_directory() -> Result<()>
         (DiskCall::Write, EDQUOT),
     ];
     for ((call, code), dir) in calls.into_iter().flat_map(|call| [(call, "t-0"), (call, "")]) {
-        let (error, dir) = (io::Error::from_raw_os_error(code), node.data_dir().join(dir));
+        let fault = DiskFault { call, skipped: 0, error: io::Error::from_raw_os_error(code) };
+        let dir = node.data_dir().join(dir);
         let failed = std::thread::scope(|scope| {
-            let tracer = scope.spawn(|| fail_disk_call(pid, (call, 0), error, &dir, TIMEOUT));
+            let tracer = scope.spawn(|| fail_disk_call(pid, fault, &dir, TIMEOUT));
             while !tracer.is_finished() {
                 let record = format!("{}\n", sent.len());
                 run_ottla_at(node.bootstrap(), &["produce", "t"], &record)?;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_testkit::{Cluster, NodeOptions, Role, free_port, wait_until};
+use ottla_testkit::{Cluster, NodeOptions, Role, free_address, free_port, wait_until};
 use serde_json::{Value, json};
 
 use crate::console::call;
@@ -152,7 +152,7 @@ fn misconfigurations_are_reported_by_their_cause() -> Result<()> {
             "broker 1 is not reachable at the advertised address",
         ),
     ] {
-        let http = format!("127.0.0.1:{}", free_port()?);
+        let http = free_address()?;
         let options =
             NodeOptions::default().with_properties(&[(key, value), ("ottla.http.listener", &http)]);
         let node = running_node(options)?;
@@ -267,7 +267,7 @@ fn min_isr_above_the_replication_factor_is_an_advisory() -> Result<()> {
 
 #[test]
 fn starting_node_says_what_it_waits_for() -> Result<()> {
-    let http = format!("127.0.0.1:{}", free_port()?);
+    let http = free_address()?;
     let options = NodeOptions::default().with_property("ottla.http.listener", &http);
     let nodes = node_set(3, Role::Combined, &options).format()?;
     let _process = launch(&nodes[0], "log")?;
@@ -301,7 +301,7 @@ fn wrong_addresses_and_cluster_id_of_one_node_are_named() -> Result<()> {
     nodes[2].set_property("ottla.http.listener", &own_http)?;
     nodes.start_range(0..2)?;
 
-    let closed = format!("127.0.0.1:{}", free_port()?);
+    let closed = free_address()?;
     for (address, expected) in [
         (nodes[1].bootstrap().to_owned(), "brokers 2, 3 advertise the same address"),
         (closed, "broker 3 is not reachable at the advertised address"),
@@ -375,7 +375,7 @@ fn dropped_packets_between_brokers_are_named_after_one_timeout() -> Result<()> {
     // The session outlasts the fetch timeout, so the leader that is cut off keeps its partition.
     let timeouts = ["broker.session.timeout.ms=120000", "replica.socket.timeout.ms=15000"];
     let cluster = Cluster::start_with_separate_roles(2, 1, &timeouts)?;
-    cluster.run_ottla(&["topic", "create", "t", "-p", "2", "-r", "2"], "")?;
+    cluster.create_topic("t", 2, 2)?;
     cluster.wait_in_sync("t")?;
     cluster.inject_fault("/cut/2")?;
 
@@ -390,7 +390,7 @@ fn dropped_packets_between_brokers_are_named_after_one_timeout() -> Result<()> {
 
 #[test]
 fn replication_factor_of_a_dedicated_controller_is_checked() -> Result<()> {
-    let http = format!("127.0.0.1:{}", free_port()?);
+    let http = free_address()?;
     let controller = NodeOptions::default().with_property("default.replication.factor", "3");
     let broker = NodeOptions::default().with_property("ottla.http.listener", &http);
     let nodes =

@@ -7,8 +7,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use ottla_client::{Admin, Client, ClientOptions, TopicPartition};
 use ottla_testkit::{
-    DiskCall, Node, NodeOptions, NodeSet, TempDir, copy_tree, fail_disk_call, free_port, http_get,
-    matching_files, wait_until,
+    DiskCall, DiskFault, Node, NodeOptions, NodeSet, TempDir, copy_tree, fail_disk_call,
+    free_address, http_get, matching_files, wait_until,
 };
 use ottla_types::{NodeId, PartitionIndex};
 use serde_json::Value;
@@ -191,8 +191,8 @@ fn future_log_from_a_failed_directory_is_not_trusted() -> Result<()> {
     let pid = node.process()?.pid();
     let failed = std::thread::scope(|scope| {
         let error = io::Error::from_raw_os_error(5);
-        let tracer =
-            scope.spawn(|| fail_disk_call(pid, (DiskCall::Sync, 0), error, &source, TIMEOUT));
+        let fault = DiskFault { call: DiskCall::Sync, skipped: 0, error };
+        let tracer = scope.spawn(|| fail_disk_call(pid, fault, &source, TIMEOUT));
         while !tracer.is_finished() {
             run_ottla_with_input(
                 &["-b", &bootstrap, "--timeout", "1", "produce", "t", "--key", "z"],
@@ -327,7 +327,7 @@ fn failed_directory_takes_only_its_replicas_offline() -> Result<()> {
     let dirs = ["a", "b"].map(|name| temp_dir.path().join(name));
     let list = format!("{},{}", dirs[0].display(), dirs[1].display());
     let metadata = temp_dir.path().join("metadata").display().to_string();
-    let http = format!("127.0.0.1:{}", free_port()?);
+    let http = free_address()?;
     let options = NodeOptions::default()
         .with_property("log.dirs", &list)
         .with_property("ottla.http.listener", &http)
@@ -367,8 +367,8 @@ fn failed_directory_takes_only_its_replicas_offline() -> Result<()> {
     };
     let failed = std::thread::scope(|scope| {
         let error = io::Error::from_raw_os_error(5);
-        let tracer = scope
-            .spawn(|| fail_disk_call(pid, (DiskCall::Sync, 0), error, &dirs[failed_dir], TIMEOUT));
+        let fault = DiskFault { call: DiskCall::Sync, skipped: 0, error };
+        let tracer = scope.spawn(|| fail_disk_call(pid, fault, &dirs[failed_dir], TIMEOUT));
         while !tracer.is_finished() {
             // Producing must keep working while the directory fails.
             send()?;

@@ -109,7 +109,7 @@ fn identifies_non_kafka_services() {
             &[expected, &this_process],
         );
     }
-    let free = format!("127.0.0.1:{}", ottla_testkit::free_port().unwrap());
+    let free = ottla_testkit::free_address().unwrap();
     check_doctor(
         "nothing",
         &["-b", &free],

@@ -27,7 +27,7 @@ const CRASHES: &str = "ottla_controller_crashed_brokers_total";
 fn start_cluster() -> Result<Cluster> {
     binary();
     let cluster = Cluster::start(3, &[&format!("{}={}", LONG_SESSION.0, LONG_SESSION.1)])?;
-    cluster.run_ottla(&["topic", "create", "t", "-p", "3", "--replication-factor", "3"], "")?;
+    cluster.create_topic("t", 3, 3)?;
     cluster.wait_in_sync("t")?;
     Ok(cluster)
 }

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use ottla_client::{Acknowledgement, Client, ClientOptions, HostPort, ShareConsumer, ShareOptions};
 use ottla_testkit::{
     DiskFiller, Node, NodeOptions, PowerCutDisk, PowerCutFileSystem, ProgramOutput, SmallDisk,
-    TempDir, copy_tree, free_bytes, free_port, is_ci, wait_until,
+    TempDir, copy_tree, free_address, free_bytes, is_ci, wait_until,
 };
 
 use crate::support::{http_get, run_ottla_with_input, running_node};
@@ -44,7 +44,7 @@ fn check_full_disk_recovery_on(file_system: PowerCutFileSystem) -> Result<()> {
 /// Fills the disk, which also holds the metadata log, three times. Each round frees space with a different remedy from
 /// the runbook; the second round first kills and restarts the node.
 fn check_full_disk_recovery(disk: &Path) -> Result<()> {
-    let http = format!("127.0.0.1:{}", free_port()?);
+    let http = free_address()?;
     let options = NodeOptions::default()
         .with_property("log.dirs", &disk.join("data").display().to_string())
         .with_property("offsets.topic.num.partitions", "1")
@@ -162,7 +162,7 @@ fn a_full_disk_behind_a_symbolic_link_affects_only_its_partition() -> Result<()>
         );
         return Ok(());
     };
-    let http = format!("127.0.0.1:{}", free_port()?);
+    let http = free_address()?;
     let node = running_node(NodeOptions::default().with_property("ottla.http.listener", &http))?;
     let mut fixture = FullDiskNode { node, http };
     fixture.node.ottla("topic create linked --config segment.bytes=1048576", "")?;

@@ -10,7 +10,7 @@ use ottla_protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::produce_response::PartitionProduceResponse;
 use ottla_protocol::{ApiKey, ProduceRequest, ProduceResponse, RequestHeader};
 use ottla_record::{BatchBuilder, Compression};
-use ottla_testkit::{Node, NodeKind, NodeOptions, free_port, http_get};
+use ottla_testkit::{Node, NodeKind, NodeOptions, free_address, http_get};
 use ottla_types::Timestamp;
 
 const REQUESTS: u32 = 200;
@@ -145,7 +145,7 @@ fn requests_that_are_handled_together_share_their_processing_time() -> Result<()
     const MEDIAN: &str =
         "kafka_network_requestmetrics_localtimems{request=\"Produce\",quantile=\"0.5\"} ";
 
-    let http = format!("127.0.0.1:{}", free_port()?);
+    let http = free_address()?;
     let properties = [("ottla.http.listener", http.as_str()), ("ottla.durability", "os")];
     let node = crate::support::running_node(NodeOptions::default().with_properties(&properties))?;
     node.ottla("topic create t -p 5", "")?;

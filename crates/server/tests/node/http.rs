@@ -5,7 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
 use ottla_record::{Compression, DecompressLimits, decompress};
-use ottla_testkit::{DevNode, Node, NodeOptions, TempDir, free_port, wait_for};
+use ottla_testkit::{DevNode, Node, NodeOptions, TempDir, free_address, wait_for};
 
 use crate::support::{
     binary, check_failure, formatted_node, http_get, properties_path, run_ok, run_ottla,
@@ -16,7 +16,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node with two records in the topic `counted`, and the address of its HTTP listener.
 fn node_with_two_records() -> (Node, String) {
-    let address = format!("127.0.0.1:{}", free_port().unwrap());
+    let address = free_address().unwrap();
     let node = running_node(NodeOptions::default().with_property("ottla.http.listener", &address))
         .unwrap();
     let bootstrap = node.bootstrap();
@@ -80,7 +80,7 @@ fn metrics_are_compressed_on_request() {
 #[test]
 fn topic_detail_aggregates_partitions_in_every_output() {
     let collector = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = format!("127.0.0.1:{}", free_port().unwrap());
+    let address = free_address().unwrap();
     let options = NodeOptions::default()
         .with_property("ottla.http.listener", &address)
         .with_property(
@@ -138,7 +138,7 @@ fn topic_detail_aggregates_partitions_in_every_output() {
 
 #[test]
 fn only_probes_are_served_without_authentication() {
-    let address = format!("127.0.0.1:{}", free_port().unwrap());
+    let address = free_address().unwrap();
     let options = NodeOptions::default().with_property("ottla.http.listener", &address);
     let _node = running_node(options.with_property("ottla.http.password", "hush")).unwrap();
     let status = |path: &str| http_get(&address, path).unwrap().0;
@@ -158,7 +158,7 @@ fn metric_names_follow_jmx_exporter_rules() {
     let rule =
         "rules: [{pattern: 'kafka.server<type=(.+), name=LeaderCount><>Value', name: 'led_$1'}]";
     std::fs::write(&rules, rule).unwrap();
-    let address = format!("127.0.0.1:{}", free_port().unwrap());
+    let address = free_address().unwrap();
     let options = NodeOptions::default().with_property("ottla.http.listener", &address);
     let node =
         running_node(options.with_property("ottla.metrics.rules", &rules.display().to_string()))
@@ -203,7 +203,7 @@ fn jmx_tools_read_over_jolokia() {
 
 #[test]
 fn every_metric_in_the_table_is_exported() {
-    let address = format!("127.0.0.1:{}", free_port().unwrap());
+    let address = free_address().unwrap();
     let bucket = TempDir::new("bucket").unwrap();
     let options = NodeOptions::default()
         .with_property("ottla.http.listener", &address)

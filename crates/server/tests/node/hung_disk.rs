@@ -15,7 +15,7 @@ use ottla_protocol::alter_replica_log_dirs_request::{
 };
 use ottla_protocol::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup};
 use ottla_testkit::{
-    DiskCall, Node, NodeOptions, TempDir, free_port, responds_to_api_versions, run_with_timeout,
+    DiskCall, Node, NodeOptions, TempDir, free_address, responds_to_api_versions, run_with_timeout,
     wait_for, wait_until,
 };
 use ottla_types::{ErrorCode, PartitionIndex};
@@ -54,7 +54,7 @@ impl HungDiskScenario {
         let mut controllers = start_controllers(1, &options)?;
         let disks = TempDir::new("disks")?;
         let path = |name: &&str| disks.path().join(name).display().to_string();
-        let http = format!("127.0.0.1:{}", free_port()?);
+        let http = free_address()?;
         let mut own = options
             .clone()
             .with_property("log.dirs", &Vec::from_iter(log_dirs.iter().map(path)).join(","))

@@ -73,7 +73,7 @@ fn duplicate_signal_shuts_down_cleanly() {
 /// A consumer's long-polling fetch completes when the node shuts down.
 #[test]
 fn shutdown_completes_pending_fetches() {
-    let http = format!("127.0.0.1:{}", ottla_testkit::free_port().unwrap());
+    let http = ottla_testkit::free_address().unwrap();
     let options = NodeOptions::default().with_property("ottla.http.listener", &http);
     let mut node = running_node(options).unwrap();
     let bootstrap = node.bootstrap().to_owned();

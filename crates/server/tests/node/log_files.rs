@@ -233,7 +233,7 @@ fn indexes_are_rebuilt_and_a_partition_is_compacted() -> Result<()> {
 
 #[test]
 fn scrubber_detects_corruption_and_intact_records_are_still_served() -> Result<()> {
-    let http = format!("127.0.0.1:{}", ottla_testkit::free_port()?);
+    let http = ottla_testkit::free_address()?;
     let options = NodeOptions::default()
         .with_property("ottla.http.listener", &http)
         .with_property("log.initial.task.delay.ms", "0");

@@ -16,7 +16,9 @@ use ottla_client::{Connection, ConnectionOptions, Request};
 use ottla_protocol::metadata_response::MetadataResponseTopic;
 use ottla_protocol::{MetadataRequest, MetadataResponse};
 use ottla_sim_os::{Control, DiskState, LinkState};
-use ottla_testkit::{Node, NodeKind, NodeOptions, Role, free_port, http_get, wait_for, wait_until};
+use ottla_testkit::{
+    Node, NodeKind, NodeOptions, Role, free_address, http_get, wait_for, wait_until,
+};
 use ottla_types::ErrorCode;
 use tokio::runtime::Runtime;
 
@@ -61,7 +63,7 @@ fn start_broker(id: u32, controller: &Node, settings: &str) -> Result<Node> {
 
 /// Gives the node a disk and an HTTP listener.
 fn format_and_start(node: &mut Node, host: u32) -> Result<()> {
-    node.set_property("ottla.http.listener", &format!("127.0.0.1:{}", free_port()?))?;
+    node.set_property("ottla.http.listener", &free_address()?)?;
     std::fs::create_dir_all(node.data_dir())?;
     Control::Mount(host, node.data_dir(), 64 << 20).apply()?;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::{CLUSTER_ID, Node, NodeKind, NodeOptions, Role, wait_until};
 
-use crate::brokers::{create_topic, describe_quorum};
+use crate::brokers::describe_quorum;
 use crate::controllers::wait_for_voters;
 use crate::support::{binary, check_failure, launch, node_set, properties_path, run_ok, run_ottla};
 
@@ -103,7 +103,7 @@ fn broker_given_the_controller_role_becomes_a_voter() -> Result<()> {
     let first = Node::start(NodeKind::Ottla, dynamic_quorum_options())?;
     let options = NodeOptions::default().with_property("node.id", "2");
     let mut second = Node::start_broker(NodeKind::Ottla, &first, options)?;
-    create_topic(&first, "orders", "2")?;
+    first.create_topic("orders", 2)?;
     first.ottla("produce orders", "a\nb\nc\n")?;
     second.stop()?;
     let listeners =

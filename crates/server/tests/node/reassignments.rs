@@ -153,7 +153,7 @@ fn wait_for_replicas(cluster: &Cluster, brokers: &[u64], replicas: &[u64]) -> Re
 
 /// Creates topic `t` with one partition on brokers 1 and 3.
 fn create_topic_on_1_and_3(cluster: &Cluster, brokers: &[u64]) -> Result<()> {
-    cluster.run_ottla(&["topic", "create", "t", "-p", "1", "-r", "2"], "")?;
+    cluster.create_topic("t", 1, 2)?;
     wait_for_replicas(cluster, brokers, &cluster.wait_in_sync("t")?[0].replicas)?;
     cluster.run_ottla(&["partition", "move", "t", "--to", "1,3"], "")?;
     wait_for_replicas(cluster, brokers, &[1, 3])
@@ -255,7 +255,7 @@ fn election_restores_preferred_leaders() -> Result<()> {
     simulated!();
 
     let cluster = Cluster::start(3, &["auto.leader.rebalance.enable=false"])?;
-    cluster.run_ottla(&["topic", "create", "t", "-p", "3", "-r", "3"], "")?;
+    cluster.create_topic("t", 3, 3)?;
     let partitions = cluster.wait_in_sync("t")?;
     let leader_id =
         partitions.first().and_then(|partition| partition.leader).context("no leader")?;

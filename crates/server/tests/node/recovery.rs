@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::{NodeKind, NodeOptions, NodeSet, wait_until};
 
-use crate::brokers::{create_topic, quorum_leader, start_broker, start_controllers};
+use crate::brokers::{quorum_leader, start_broker, start_controllers};
 use crate::controllers::{corrupt_file, dynamic_quorum, wait_for_voters};
 use crate::support::{properties_path, run_ok};
 
@@ -44,7 +44,7 @@ fn two_of_five_corrupt_controllers_are_reformatted_and_rejoin() -> Result<()> {
     let mut cluster = dynamic_quorum(5, &[]).start()?;
     let observer = start_broker(11, &cluster[0], NodeOptions::default())?;
     for number in 0..5 {
-        create_topic(&observer, &format!("before-{number}"), "20")?;
+        observer.create_topic(&format!("before-{number}"), 20)?;
     }
     let leader_index = quorum_leader(&observer).context("no leader")? - 1;
     let corrupt =
@@ -61,7 +61,7 @@ fn two_of_five_corrupt_controllers_are_reformatted_and_rejoin() -> Result<()> {
         );
         ensure!(message.contains("metadata"), "{file}: {message}");
     }
-    create_topic(&observer, "meanwhile", "1")?;
+    observer.create_topic("meanwhile", 1)?;
     for (index, _) in corrupt {
         reformat_and_rejoin(&mut cluster, index, observer.bootstrap())?;
         wait_for_voters(&observer, &[1, 2, 3, 4, 5])?;
@@ -70,7 +70,7 @@ fn two_of_five_corrupt_controllers_are_reformatted_and_rejoin() -> Result<()> {
     for index in [(leader_index + 2) % 5, (leader_index + 3) % 5] {
         cluster[index].kill9()?;
     }
-    create_topic(&observer, "after", "1")?;
+    observer.create_topic("after", 1)?;
     let topics = observer.ottla("topic list", "")?;
     ensure!(topics.matches("before-").count() == 5 && topics.contains("meanwhile"), "{topics}");
     Ok(())
@@ -84,7 +84,7 @@ fn static_quorum_recovers_from_its_last_disk() -> Result<()> {
 
     let mut all = start_controllers(3, &NodeOptions::default())?;
     let mut broker_node = start_broker(11, &all[0], NodeOptions::default())?;
-    create_topic(&broker_node, "kept", "3")?;
+    broker_node.create_topic("kept", 3)?;
     let lines: String = (0..100).map(|index| format!("{index}\n")).collect();
     broker_node.ottla("produce kept", &lines)?;
     for lost in &mut all[1..] {
@@ -99,7 +99,7 @@ fn static_quorum_recovers_from_its_last_disk() -> Result<()> {
     broker_node.start_as(NodeKind::Ottla)?;
     let servers = broker_node.bootstrap().to_owned();
     ensure!(broker_node.consume("kept")? == lines, "records were lost");
-    create_topic(&broker_node, "alone", "1")?;
+    broker_node.create_topic("alone", 1)?;
 
     // Upgrade to a dynamic quorum, so that controllers can be added.
     let upgrade = ["-b", &servers, "cluster", "features", "--upgrade", "kraft.version=1"];
@@ -117,5 +117,5 @@ fn static_quorum_recovers_from_its_last_disk() -> Result<()> {
     wait_until("another leader", TIMEOUT, || {
         quorum_leader(&broker_node).is_some_and(|current| current != 1)
     })?;
-    create_topic(&broker_node, "together", "1")
+    broker_node.create_topic("together", 1)
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::{
     Node, NodeKind, NodeOptions, Process, ProgramOutput, Role, free_port, run_with_timeout,
+    tls_store_path,
 };
 
 use crate::support::{
@@ -156,24 +157,18 @@ fn tools_read_credentials_from_a_jaas_file_or_config_provider() -> Result<()> {
     Ok(())
 }
 
-/// The path of a key store or trust store in the `tls` crate, whose README explains how it was created. Every password
-/// is `secret`.
-fn store_path(name: &str) -> String {
-    format!("{}/../tls/tests/stores/{name}", env!("CARGO_MANIFEST_DIR"))
-}
-
 #[test]
 fn mutual_tls_listener_requires_trusted_certificates() -> Result<()> {
     let options = NodeOptions::default()
-        .with_property("ssl.keystore.location", &store_path("server.jks"))
+        .with_property("ssl.keystore.location", &tls_store_path("server.jks"))
         .with_property("ssl.keystore.password", "secret")
         .with_property("ssl.key.password", "key-secret")
-        .with_property("ssl.truststore.location", &store_path("trust.jks"))
+        .with_property("ssl.truststore.location", &tls_store_path("trust.jks"))
         .with_property("ssl.truststore.password", "secret")
         .with_property("ssl.client.auth", "required");
     let node = SecuredNode::start("SSL", options)?;
-    let trust = format!("ssl.truststore.location={}", store_path("trust.p12"));
-    let keystore = format!("ssl.keystore.location={}", store_path("client.p12"));
+    let trust = format!("ssl.truststore.location={}", tls_store_path("trust.p12"));
+    let keystore = format!("ssl.keystore.location={}", tls_store_path("client.p12"));
     let passwords = ["ssl.truststore.password=secret", "ssl.keystore.password=secret"];
     let client_settings = ["security.protocol=SSL", &trust, &keystore, passwords[0], passwords[1]];
     let client = node.write_client_config("known", &client_settings)?;
@@ -188,7 +183,7 @@ fn mutual_tls_listener_requires_trusted_certificates() -> Result<()> {
         node.run(&client, &["config", "alter", "broker", "1", "--set", &set], "")
     };
     check_failure("a missing key store", &change("/there/is/none.jks")?, 1, &["none.jks"])?;
-    let result = change(&store_path("../stores/server.jks"))?;
+    let result = change(&tls_store_path("../stores/server.jks"))?;
     ensure!(result.code == Some(0), "{}{}", result.stdout, result.stderr);
     let expected = "reloaded TLS certificates";
     node.process.wait_for_output(expected, TIMEOUT)?;
@@ -199,7 +194,7 @@ fn mutual_tls_listener_requires_trusted_certificates() -> Result<()> {
     )?;
     let result = node.run(&unknown, &["topic", "list"], "")?;
     ensure!(result.code != Some(0), "a client without a certificate was served: {}", result.stdout);
-    let other = format!("ssl.truststore.location={}", store_path("self-signed.pem"));
+    let other = format!("ssl.truststore.location={}", tls_store_path("self-signed.pem"));
     let distrusting = node.write_client_config(
         "distrusting",
         &[client_settings[0], &other, "ssl.truststore.type=PEM", &keystore, client_settings[4]],
@@ -243,7 +238,7 @@ fn scram_users_added_by_format_exist_at_first_startup() -> Result<()> {
 /// Properties block number `index` (from 1) of `docs/operate/security.md`, with its paths changed to the test key stores.
 fn documented_properties(index: usize) -> Vec<(String, String)> {
     let page = include_str!("../../../../docs/operate/security.md")
-        .replace("/etc/ottla/", &store_path(""));
+        .replace("/etc/ottla/", &tls_store_path(""));
     let block = page.split("```properties\n").nth(index).unwrap().split("```").next().unwrap();
     let pair = |line: &str| line.split_once('=').map(|(k, v)| (k.to_owned(), v.to_owned()));
     block.lines().filter_map(pair).collect()
@@ -311,10 +306,10 @@ fn nodes_form_a_cluster_over_sasl_ssl_with_reauthentication() -> Result<()> {
         .with_property("sasl.mechanism.controller.protocol", "PLAIN")
         .with_property("sasl.jaas.config", &users)
         .with_property("connections.max.reauth.ms", "1000")
-        .with_property("ssl.keystore.location", &store_path("server.jks"))
+        .with_property("ssl.keystore.location", &tls_store_path("server.jks"))
         .with_property("ssl.keystore.password", "secret")
         .with_property("ssl.key.password", "key-secret")
-        .with_property("ssl.truststore.location", &store_path("trust.jks"))
+        .with_property("ssl.truststore.location", &tls_store_path("trust.jks"))
         .with_property("ssl.truststore.password", "secret")
         .with_property(
             "authorizer.class.name",
@@ -331,7 +326,7 @@ fn nodes_form_a_cluster_over_sasl_ssl_with_reauthentication() -> Result<()> {
     }
     let client = nodes[0].dir().join("ada");
     let [_, mechanism, jaas_config] = plain_client_config("ada", "hush");
-    let trust = format!("ssl.truststore.location={}", store_path("trust.jks"));
+    let trust = format!("ssl.truststore.location={}", tls_store_path("trust.jks"));
     let settings = [
         "security.protocol=SASL_SSL",
         &mechanism,
@@ -369,9 +364,9 @@ fn static_voter_is_reached_by_the_name_in_its_certificate() -> Result<()> {
     let options = NodeOptions::default()
         .with_property("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:SSL")
         .with_property("ssl.keystore.type", "PEM")
-        .with_property("ssl.keystore.location", &store_path("self-signed.pem"))
+        .with_property("ssl.keystore.location", &tls_store_path("self-signed.pem"))
         .with_property("ssl.truststore.type", "PEM")
-        .with_property("ssl.truststore.location", &store_path("self-signed.pem"));
+        .with_property("ssl.truststore.location", &tls_store_path("self-signed.pem"));
     let mut node = formatted_node(options)?;
 
     let voter = format!("1@{}", node.controller_address().replace("127.0.0.1", "localhost"));

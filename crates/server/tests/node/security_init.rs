@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::{
     Java, Process, ProgramOutput, TempDir, files_below, free_port, report_skip, run_with_timeout,
+    tls_store_path,
 };
 
 use crate::support::{check_failure, command, http_get, run_json, run_ok, run_ottla};
@@ -254,7 +255,7 @@ fn metrics_require_tls_and_authentication() -> Result<()> {
         5,
         &["authentication required", "OTTLA_HTTP_TOKEN_FILE"],
     )?;
-    let other = format!("{}/../tls/tests/stores/ca.pem", env!("CARGO_MANIFEST_DIR"));
+    let other = tls_store_path("ca.pem");
     let distrusting = [&get[..], &["--http-ca", &other]].concat();
     check_failure("untrusted certificate", &run_ottla(&distrusting)?, 4, &["certificate"])?;
     let idle = (0..200).map(|_| std::net::TcpStream::connect(&node.http));

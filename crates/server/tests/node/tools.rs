@@ -163,7 +163,7 @@ fn unimplemented_kafka_script_is_not_parsed_as_an_ottla_command() -> Result<()> 
 #[test]
 fn offset_reset_from_a_file_changes_nothing_if_a_partition_has_no_leader() -> Result<()> {
     let cluster = Cluster::start(3, &[])?;
-    cluster.run_ottla(&["topic", "create", "t", "-p", "3", "-r", "1"], "")?;
+    cluster.create_topic("t", 3, 1)?;
     // Creates `__consumer_offsets` while all its replicas can be placed.
     cluster.run_ottla(&["consume", "t", "--group", "other", "--exit-at-end"], "")?;
     cluster.stop_node(3)?;

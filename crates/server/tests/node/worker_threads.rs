@@ -9,7 +9,7 @@ use ottla_client::{
 };
 use ottla_protocol::{FindCoordinatorRequest, HeartbeatRequest};
 use ottla_testkit::{
-    DiskCall, HungDisk, Node, NodeOptions, TempDir, free_port, responds_to_api_versions,
+    DiskCall, HungDisk, Node, NodeOptions, TempDir, free_address, responds_to_api_versions,
     run_ottla_at, run_with_timeout, wait_until,
 };
 use ottla_types::{ErrorCode, PartitionIndex};
@@ -39,7 +39,7 @@ scenarios:
 
 /// Starts a node with this many workers, and returns it with its HTTP address.
 fn start_node(workers: usize, options: NodeOptions) -> Result<(Node, String)> {
-    let http = format!("127.0.0.1:{}", free_port()?);
+    let http = free_address()?;
     let options = options
         .with_property("ottla.worker.threads", &workers.to_string())
         .with_property("ottla.http.listener", &http);

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use ottla_testkit::{Java, free_port, http_get};
+use ottla_testkit::{Java, free_address, http_get};
 use serde_json::{Value, json};
 
 use super::pipeline::{Guarantee, Input, Pipeline};
@@ -20,7 +20,7 @@ fn captures_each_row_exactly_once_through_a_node_kill() -> Result<()> {
         .execute("CREATE TABLE input (name text, number int, PRIMARY KEY (name, number))", "")?;
     let (connector, postgresql) = (connector_config(database.port()), database.major_version()?);
     let mut pipeline = Pipeline::start(Input::Table(database))?;
-    let rest = format!("127.0.0.1:{}", free_port()?);
+    let rest = free_address()?;
     pipeline.start_application(&mut worker_command(&pipeline, &rest)?)?;
     let is_ready = || http_get(&rest, "/health").is_ok_and(|(status, _)| status == 200);
     pipeline.wait_until("the worker to start", |_| Ok(is_ready()))?;

@@ -265,9 +265,9 @@ fn check_broker_kills(row: &mut LibraryFixture<'_>) -> Result<CapabilityResult> 
     ensure!(joined.is_ok(), "{joined:?}");
     row.driver.call(&json!({"do": "load.start", "load": "kills", "topic": "kills"}))?;
     for _ in 0..2 {
-        let before = row.consumed_count("kills")?;
+        let before = row.driver.consumed_count("kills")?;
         wait_until("more records to be consumed", TIMEOUT, || {
-            row.consumed_count("kills").is_ok_and(|now| now >= before + 50)
+            row.driver.consumed_count("kills").is_ok_and(|now| now >= before + 50)
         })?;
         row.node.kill9()?;
         row.node.restart()?;
@@ -347,20 +347,15 @@ impl LibraryFixture<'_> {
         waited.with_context(|| format!("{last:?}"))
     }
 
-    fn consumed_count(&mut self, group: &str) -> Result<u64> {
-        let seen = self.driver.call(&json!({"do": "group.seen", "group": group}))?;
-        seen["records"].as_u64().with_context(|| seen.to_string())
-    }
-
     /// Stops the producer, waits until the group has consumed every acknowledged record, and stops the members.
     fn drain_and_stop_members(&mut self, name: &str, members: &[&str]) -> Result<CapabilityResult> {
         let load = self.driver.call(&json!({"do": "load.stop", "load": name}))?;
         ensure!(load["failed"] == json!([]), "{load}");
         let acknowledged = load["acknowledged"].as_u64().unwrap_or_default();
         ensure!(acknowledged >= 100, "{load}");
-        let all = || self.consumed_count(name).is_ok_and(|seen| seen == acknowledged);
+        let all = || self.driver.consumed_count(name).is_ok_and(|seen| seen == acknowledged);
         wait_until("every record to be delivered", TIMEOUT, all)
-            .with_context(|| format!("{:?} of {acknowledged}", self.consumed_count(name)))?;
+            .with_context(|| format!("{:?} of {acknowledged}", self.driver.consumed_count(name)))?;
         for member in members {
             let state = self.driver.call(&json!({"do": "member.state", "member": member}))?;
             ensure!(state["error"].is_null(), "{member}: {state}");

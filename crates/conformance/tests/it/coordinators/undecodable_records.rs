@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ottla_conformance::script::ScriptRunner;
 use ottla_coordinator::{Record, Writer};
 use ottla_record::{Batches, Compression};
-use ottla_testkit::{Node, NodeKind, NodeOptions, free_port, http_get, wait_until};
+use ottla_testkit::{Node, NodeKind, NodeOptions, free_address, http_get, wait_until};
 use ottla_types::Timestamp;
 
 use super::{NOT_COORDINATOR, TIMEOUT};
@@ -33,7 +33,7 @@ InitializeShareGroupState 0 {"groupId": "s", "topics": [{"topicId": "{t}", "part
 
 #[test]
 fn unknown_type_is_reported_and_corrupt_record_fails_the_load() -> Result<()> {
-    let http = format!("127.0.0.1:{}", free_port()?);
+    let http = free_address()?;
     let options = NodeOptions::default()
         .with_property("ottla.http.listener", &http)
         .with_property("offsets.topic.num.partitions", "1")

@@ -7,7 +7,7 @@ use ottla_conformance::{Driver, ensure_java};
 use ottla_testkit::{Cluster, wait_until};
 use serde_json::json;
 
-use super::{create_topic, start_cluster};
+use super::start_cluster;
 
 const PRODUCERS: u32 = 3;
 const TRANSFERS: u32 = 200;
@@ -26,7 +26,7 @@ fn committed_amounts(cluster: &Cluster) -> Result<Vec<i64>> {
 fn sums_are_constant_in_every_snapshot() -> Result<()> {
     ensure_java!();
     let cluster = start_cluster()?;
-    create_topic(&cluster, "bank", "1")?;
+    cluster.create_topic("bank", 1, 3)?;
     let mut snapshots = 0;
     std::thread::scope(|scope| -> Result<()> {
         let mut producers = Vec::new();

@@ -11,7 +11,7 @@ use ottla_testkit::{Cluster, run_ottla_at, wait_for, wait_until};
 use ottla_types::java_string_hash;
 use serde_json::{Value, json};
 
-use super::{TIMEOUT, create_topic, start_cluster};
+use super::{TIMEOUT, start_cluster};
 
 /// The job's `transaction.timeout.ms`. The coordinator must abort a timed-out transaction within [`ABORT_GRACE`].
 pub(crate) const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(6);
@@ -63,7 +63,7 @@ impl CopyJob {
     }
 
     fn create_topics(&self, cluster: &Cluster) -> Result<()> {
-        [&self.from, &self.to].into_iter().try_for_each(|topic| create_topic(cluster, topic, "3"))
+        [&self.from, &self.to].into_iter().try_for_each(|topic| cluster.create_topic(topic, 3, 3))
     }
 
     pub(crate) fn fill_source_topic(&self, driver: &mut Driver, records: u32) -> Result<()> {

@@ -9,7 +9,7 @@ use ottla_conformance::{Driver, ensure_java};
 use ottla_testkit::{Cluster, TempDir, wait_until};
 use serde_json::{Value, json};
 
-use super::{create_topic, start_cluster};
+use super::start_cluster;
 
 const WORDS: u64 = 7;
 /// The number of two-word lines produced between faults.
@@ -63,8 +63,8 @@ struct WordCountFixture {
 impl WordCountFixture {
     fn new() -> Result<Self> {
         let cluster = start_cluster()?;
-        create_topic(&cluster, "lines", "3")?;
-        create_topic(&cluster, "counts", "1")?;
+        cluster.create_topic("lines", 3, 3)?;
+        cluster.create_topic("counts", 1, 3)?;
         Ok(Self { cluster, dir: TempDir::new("streams")?, written: 0 })
     }
 

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::http_request;
-use ottla_testkit::{Process, free_port, run_with_timeout, wait_until};
+use ottla_testkit::{Process, free_address, free_port, run_with_timeout, wait_until};
 use serde_json::Value;
 
 use super::{LoadFixture, TIMEOUT, start_node};
@@ -127,8 +127,7 @@ fn totals_are_exported_to_prometheus_and_otlp() -> Result<()> {
     let Some(program) = crate::dashboards::binary_path("load test totals", "prometheus") else {
         return Ok(());
     };
-    let (node, address, port) =
-        (start_node()?, format!("127.0.0.1:{}", free_port()?), free_port()?);
+    let (node, address, port) = (start_node()?, free_address()?, free_port()?);
     let load = LoadFixture::new(
         node.bootstrap(),
         &PLAN.replace("iterations: 67", "rate: 67, timeUnit: 3s, duration: 3s"),

@@ -17,7 +17,7 @@ fn consumers_detect_truncation_after_an_unclean_election() -> Result<()> {
         "min.insync.replicas=1",
     ];
     let cluster = Cluster::start_with_separate_roles(2, 1, &overrides)?;
-    cluster.run_ottla(&["topic", "create", "t", "-p", "1", "-r", "2"], "")?;
+    cluster.create_topic("t", 1, 2)?;
     cluster.run_ottla(&["produce", "t"], "0\n1\n")?;
     let Some(old) = cluster.wait_in_sync("t")?[0].leader else { bail!("no leader") };
     let (new, target) = (3 - old, TargetCluster(cluster.bootstrap()));

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 use ottla_conformance::RawClient;
-use ottla_testkit::{Node, NodeKind, NodeOptions, free_port, http_get, wait_until};
+use ottla_testkit::{
+    Node, NodeKind, NodeOptions, free_address, http_get, tls_store_path, wait_until,
+};
 
 use super::*;
 
@@ -24,17 +26,14 @@ fn audit_log_records_every_change_and_optionally_allowed_requests() -> Result<()
     for change in ["created StandardAcl", "deleted StandardAcl"] {
         ensure!(count_lines(&mut node, change)? == acls.len(), "{change}");
     }
-    run_script(
-        &mut connect_as_user(&node, "eve")?,
-        r#"InitProducerId 4 {"transactionalId": null}"#,
-    )?;
+    connect_as_user(&node, "eve")?.run(r#"InitProducerId 4 {"transactionalId": null}"#)?;
     ensure!(count_lines(&mut node, "User:eve is Denied operation = IdempotentWrite")? == 1);
     let quota = r#"AlterClientQuotas 1 {"entries": [{"entity": [{"entityType": "user", "entityName": "quoted"}], "ops": [{"key": "producer_byte_rate", "value": 9}]}]}"#;
-    run_script(&mut admin, quota)?;
+    admin.run(quota)?;
     ensure!(count_lines(&mut node, "quoted")? == 1, "{}", node.output_tail());
     ensure!(count_lines(&mut node, "is Allowed")? == 0);
     let level = r#"IncrementalAlterConfigs 1 {"resources": [{"resourceType": 8, "resourceName": "1", "configs": [{"name": "kafka.authorizer.logger", "configOperation": 0, "value": "DEBUG"}]}]}"#;
-    ensure!(run_script(&mut admin, level)?["responses"][0]["errorCode"] == 0);
+    ensure!(admin.run(level)?["responses"][0]["errorCode"] == 0);
     ensure!(count_lines(&mut node, "set the level of logger")? == 1);
     create_acls(&mut admin, &[acl("ada", ALLOW, READ, (CLUSTER, "kafka-cluster"))])?;
     ensure!(0 < count_lines(&mut node, "User:ANONYMOUS is Allowed operation = Alter")?);
@@ -46,10 +45,8 @@ fn a_client_cannot_forge_a_log_line() -> Result<()> {
     let mut node = Node::start(NodeKind::Ottla, options())?;
     let forged = "x\nFORGED\rFORGED";
     create_acls(&mut connect_as_admin(&node)?, &[acl("ada", ALLOW, READ, (GROUP, forged))])?;
-    run_script(
-        &mut connect_as_user(&node, "eve")?,
-        &format!("DeleteGroups 2 {}", json!({"groupsNames": [forged]})),
-    )?;
+    connect_as_user(&node, "eve")?
+        .run(&format!("DeleteGroups 2 {}", json!({"groupsNames": [forged]})))?;
     ensure!(
         RawClient::connect(node.listener("USERS")?)?
             .authenticate(forged, "wrong-password")
@@ -66,7 +63,7 @@ fn a_client_cannot_forge_a_log_line() -> Result<()> {
 
 #[test]
 fn authentications_are_counted_for_each_listener() -> Result<()> {
-    let http = format!("127.0.0.1:{}", free_port()?);
+    let http = free_address()?;
     let node = Node::start(NodeKind::Ottla, options().with_property("ottla.http.listener", &http))?;
     for password in [PASSWORD, "wrong", "wrong"] {
         let is_accepted =
@@ -95,10 +92,7 @@ fn unknown_cipher_suites_and_other_settings_without_effect_are_logged() -> Resul
         )
         .with_property("ssl.cipher.suites", "TLS_AES_128_GCM_SHA256,TLS_STATIC")
         .with_property("ssl.keystore.type", "PEM")
-        .with_property(
-            "ssl.keystore.location",
-            &certificates::store_path("server.pem").display().to_string(),
-        );
+        .with_property("ssl.keystore.location", &tls_store_path("server.pem"));
     let mut node = Node::start(NodeKind::Ottla, options)?;
     let configs = [
         ("listener.name.tls.ssl.cipher.suites", "TLS_AES_128_GCM_SHA256,TLS_DYNAMIC"),

@@ -5,15 +5,11 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
-use ottla_testkit::{Node, NodeKind, NodeOptions};
+use ottla_testkit::{Node, NodeKind, NodeOptions, tls_store_path};
 use ottla_tls::rustls::{ClientConnection, StreamOwned};
 use ottla_tls::{StoreType, TlsSettings};
 
 use super::*;
-
-pub(super) fn store_path(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../tls/tests/stores").join(name)
-}
 
 /// Returns options for a node whose listener `TLS` requires client certificates.
 pub(super) fn mtls_options(key_store: &Path, trust_store: &Path) -> NodeOptions {
@@ -49,13 +45,13 @@ pub(super) fn can_connect_over_tls(
 
 #[test]
 fn client_certificate_validation_matches_kafka() -> Result<()> {
-    let trust = store_path("certificates/trust.pem");
+    let trust = PathBuf::from(tls_store_path("certificates/trust.pem"));
     let node = Node::start(
         NodeKind::under_test(),
-        mtls_options(&store_path("certificates/accept-p521.pem"), &trust),
+        mtls_options(tls_store_path("certificates/accept-p521.pem").as_ref(), &trust),
     )?;
     let (mut count, mut mismatches) = (0, Vec::new());
-    for file in std::fs::read_dir(store_path("certificates"))? {
+    for file in std::fs::read_dir(tls_store_path("certificates"))? {
         let (path, name) = file.map(|it| (it.path(), it.file_name().display().to_string()))?;
         let is_expected = match name.split('-').next() {
             Some("accept") => true,
@@ -87,15 +83,12 @@ fn ber_encoded_passwordless_and_empty_stores_load() -> Result<()> {
     let mut options =
         NodeOptions { listeners: stores.map(|it| it.0).into(), ..NodeOptions::default() }
             .with_property("listener.security.protocol.map", map)
-            .with_property(
-                "ssl.truststore.location",
-                &store_path("trust-empty.p12").display().to_string(),
-            )
+            .with_property("ssl.truststore.location", &tls_store_path("trust-empty.p12"))
             .with_property("ssl.truststore.password", "secret");
     for (listener, file, password, key_password) in stores {
         let key = |name| format!("listener.name.{}.ssl.{name}", listener.to_lowercase());
         options = options
-            .with_property(&key("keystore.location"), &store_path(file).display().to_string())
+            .with_property(&key("keystore.location"), &tls_store_path(file))
             .with_property(&key("keystore.type"), "PKCS12")
             .with_property(&key("keystore.password"), password)
             .with_property(&key("key.password"), key_password);
@@ -103,7 +96,11 @@ fn ber_encoded_passwordless_and_empty_stores_load() -> Result<()> {
     let node = Node::start(NodeKind::under_test(), options)?;
     for (listener, ..) in stores {
         ensure!(
-            can_connect_over_tls(node.listener(listener)?, None, &store_path("ca.pem"))?,
+            can_connect_over_tls(
+                node.listener(listener)?,
+                None,
+                tls_store_path("ca.pem").as_ref()
+            )?,
             "{listener}"
         );
     }

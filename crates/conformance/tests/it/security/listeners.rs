@@ -6,22 +6,18 @@ use anyhow::{Result, ensure};
 use ottla_conformance::RawClient;
 use ottla_protocol::{ApiKey, FetchRequest, FetchResponse};
 use ottla_testkit::{
-    Node, NodeKind, NodeOptions, NodeSet, Role, TempDir, free_port, responds_to_api_versions,
-    wait_until,
+    Node, NodeKind, NodeOptions, NodeSet, Role, TempDir, free_address, responds_to_api_versions,
+    tls_store_path, wait_until,
 };
 use ottla_types::ErrorCode;
 
-use super::certificates::{can_connect_over_tls, store_path};
+use super::certificates::can_connect_over_tls;
 use super::*;
 
 const MAP: &str = "listener.security.protocol.map";
 
 fn static_listeners(node: &Node) -> String {
     format!("PLAINTEXT://{},CONTROLLER://{}", node.bootstrap(), node.controller_address())
-}
-
-fn free_address() -> Result<String> {
-    Ok(format!("127.0.0.1:{}", free_port()?))
 }
 
 #[test]
@@ -59,10 +55,7 @@ fn listeners_are_added_and_removed_at_run_time() -> Result<()> {
             ("listener.name.users.sasl.enabled.mechanisms", "PLAIN"),
             (USERS_JAAS, &format!("{PLAIN} user_ada={PASSWORD};")),
             ("listener.name.tls.ssl.keystore.type", "PEM"),
-            (
-                "listener.name.tls.ssl.keystore.location",
-                &store_path("server.pem").display().to_string(),
-            ),
+            ("listener.name.tls.ssl.keystore.location", &tls_store_path("server.pem")),
         ],
     )?;
     ensure!(error.is_none(), "{error:?}");
@@ -71,22 +64,20 @@ fn listeners_are_added_and_removed_at_run_time() -> Result<()> {
     };
     wait_until("both listeners", TIMEOUT, || {
         authenticate("ada").is_ok()
-            && can_connect_over_tls(&tls, None, &store_path("ca.pem")).unwrap_or(false)
+            && can_connect_over_tls(&tls, None, tls_store_path("ca.pem").as_ref()).unwrap_or(false)
     })
     .with_context(|| node.output_tail())?;
     ensure!(authenticate("eve").is_err());
 
     let mut connected = connect_client(&node, &users, Some("ada"))?;
-    run_script(&mut connected, "ApiVersions 0")?;
+    connected.run("ApiVersions 0")?;
     ensure!(
         alter_broker_configs(&mut admin, 1, &[("listeners", &format!("{fixed},TLS://{tls}"))])?
             .is_none()
     );
     wait_until("the listener to close", TIMEOUT, || TcpStream::connect(&users).is_err())?;
-    wait_until("its connections to close", TIMEOUT, || {
-        run_script(&mut connected, "ApiVersions 0").is_err()
-    })?;
-    ensure!(can_connect_over_tls(&tls, None, &store_path("ca.pem"))?);
+    wait_until("its connections to close", TIMEOUT, || connected.run("ApiVersions 0").is_err())?;
+    ensure!(can_connect_over_tls(&tls, None, tls_store_path("ca.pem").as_ref())?);
     Ok(())
 }
 
@@ -110,7 +101,7 @@ fn ottla_validates_advertises_and_restores_an_added_listener() -> Result<()> {
     ensure!(add(&node, &address, "PLAINTEXT")?.is_empty());
     let is_advertised = |node: &Node| {
         let metadata = connect_client(node, &address, None)
-            .and_then(|mut it| run_script(&mut it, r#"Metadata 9 {"topics": []}"#));
+            .and_then(|mut it| it.run(r#"Metadata 9 {"topics": []}"#));
         metadata.is_ok_and(|it| it["brokers"].as_array().is_some_and(|all| all.len() == 1))
     };
     wait_until("the listener to be advertised", TIMEOUT, || is_advertised(&node))?;
@@ -131,7 +122,7 @@ fn ottla_applies_dynamic_key_stores_at_startup_and_validates_only_changed_listen
 {
     let dir = TempDir::new("stores")?;
     let (dynamic_store, static_store) = (dir.path().join("own.pem"), dir.path().join("other.pem"));
-    std::fs::copy(store_path("server.pem"), &dynamic_store)?;
+    std::fs::copy(tls_store_path("server.pem"), &dynamic_store)?;
     std::fs::copy(&dynamic_store, &static_store)?;
     let map = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,USERS:SASL_PLAINTEXT,TLS:SSL";
     let options = NodeOptions { listeners: vec!["USERS", "TLS"], ..options() }
@@ -145,12 +136,12 @@ fn ottla_applies_dynamic_key_stores_at_startup_and_validates_only_changed_listen
         ("listener.name.tls.ssl.keystore.location", &*dynamic_store.display().to_string());
     ensure!(alter_broker_configs(&mut connect_as_admin(&node)?, 2, &[key_store])?.is_none());
     node.stop()?;
-    std::fs::copy(store_path("self-signed.pem"), &static_store)?;
+    std::fs::copy(tls_store_path("self-signed.pem"), &static_store)?;
     node.restart()?;
-    ensure!(can_connect_over_tls(node.listener("TLS")?, None, &store_path("ca.pem"))?);
+    ensure!(can_connect_over_tls(node.listener("TLS")?, None, tls_store_path("ca.pem").as_ref())?);
 
     // The controller cannot validate another node's key store, so that node must reject the expired certificate.
-    let expired = (key_store.0, &*store_path("expired.pem").display().to_string());
+    let expired = (key_store.0, &*tls_store_path("expired.pem"));
     ensure!(
         alter_broker_configs(
             &mut connect_client(&first, first.controller_address(), None)?,
@@ -162,7 +153,7 @@ fn ottla_applies_dynamic_key_stores_at_startup_and_validates_only_changed_listen
     wait_until("the error to be logged", TIMEOUT, || {
         node.output_tail().contains("failed to reload TLS certificates")
     })?;
-    ensure!(can_connect_over_tls(node.listener("TLS")?, None, &store_path("ca.pem"))?);
+    ensure!(can_connect_over_tls(node.listener("TLS")?, None, tls_store_path("ca.pem").as_ref())?);
     ensure!(alter_broker_configs(&mut connect_as_admin(&node)?, 2, &[key_store])?.is_none());
 
     std::fs::remove_file(&dynamic_store)?;
@@ -222,7 +213,7 @@ fn ottla_controller_validates_changes_to_its_own_key_store() -> Result<()> {
         .with_property("controller.listener.names", "CONTROLLER,TLS")
         .with_property(MAP, "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,TLS:SSL")
         .with_property("ssl.keystore.type", "PEM")
-        .with_property("ssl.keystore.location", &store_path("server.pem").display().to_string());
+        .with_property("ssl.keystore.location", &tls_store_path("server.pem"));
     let node = Node::start(NodeKind::Ottla, options)?;
     let error = alter_broker_configs(
         &mut connect_as_admin(&node)?,

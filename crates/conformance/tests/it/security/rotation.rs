@@ -267,13 +267,12 @@ fn ottla_applies_the_inter_broker_stores_although_the_controller_stores_fail() -
     let create = r#"CreateTopics 7 {"topics": [{"name": "t", "numPartitions": 3, "replicationFactor": 2, "configs": [{"name": "min.insync.replicas", "value": "2"}]}], "timeoutMs": 20000}
   until topics[0].errorCode = 0"#;
     let mut producer = connect_as_admin(&first)?;
-    run_script(&mut producer, create)?;
+    producer.run(create)?;
     wait_until("a replicated record", TIMEOUT, || produce(&mut producer).is_ok_and(|it| 0 < it))
 }
 
 fn are_all_in_sync(node: &Node) -> Result<bool> {
-    let response =
-        run_script(&mut connect_as_admin(node)?, r#"Metadata 9 {"topics": [{"name": "t"}]}"#)?;
+    let response = connect_as_admin(node)?.run(r#"Metadata 9 {"topics": [{"name": "t"}]}"#)?;
     let partitions = response["topics"][0]["partitions"].as_array().context("partitions")?;
     let is_in_sync = |it: &Json| it["isrNodes"].as_array().is_some_and(|isr| isr.len() == 3);
     Ok(partitions.len() == 3 && partitions.iter().all(is_in_sync))
@@ -283,7 +282,7 @@ fn are_all_in_sync(node: &Node) -> Result<bool> {
 fn produce(admin: &mut ScriptRunner) -> Result<usize> {
     let partitions = [0, 1, 2].map(|index| json!({"index": index, "records": "batch:count=1"}));
     let request = json!({"acks": -1, "timeoutMs": 5_000, "topicData": [{"name": "t", "partitionData": partitions}]});
-    let response = run_script(admin, &format!("Produce 9 {request}"))?;
+    let response = admin.run(&format!("Produce 9 {request}"))?;
     let results = response["responses"][0]["partitionResponses"].as_array().context("results")?;
     Ok(results.iter().filter(|it| it["errorCode"] == 0).count())
 }
@@ -322,7 +321,7 @@ fn three_nodes_rotate_their_certificate_authority_under_load() -> Result<()> {
     let (second, mut third) = (broker("2", &unchanged)?, broker("3", &trust_store)?);
     let create = r#"CreateTopics 7 {"topics": [{"name": "t", "numPartitions": 3, "replicationFactor": 3}], "timeoutMs": 20000}
   until topics[0].errorCode = 0"#;
-    run_script(&mut connect_as_admin(&first)?, create)?;
+    connect_as_admin(&first)?.run(create)?;
     let (is_done, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
     std::thread::scope(|scope| {
         let load = scope.spawn(|| {
@@ -347,7 +346,7 @@ fn three_nodes_rotate_their_certificate_authority_under_load() -> Result<()> {
             // The other brokers must also fetch from the restarted broker.
             let elect = r#"ElectLeaders 2 {"electionType": 0, "topicPartitions": null, "timeoutMs": 20000}"#;
             wait_until("the third broker to become a leader", TIMEOUT, || {
-                let leads = || connect_as_admin(&third).and_then(|mut it| run_script(&mut it, elect).and_then(|_| produce(&mut it)));
+                let leads = || connect_as_admin(&third).and_then(|mut it| it.run(elect).and_then(|_| produce(&mut it)));
                 leads().is_ok_and(|count| 0 < count) && are_all_in_sync(&first).unwrap_or(false)
             })
             .with_context(|| first.output_tail())

@@ -153,8 +153,7 @@ fn ottla_keeps_a_broker_fenced_and_closed_until_its_dynamic_configs_apply() -> R
                     .is_ok_and(|it| it.contains("the listener stays closed"))
             };
             wait_until("the error to be logged", TIMEOUT, is_logged)?;
-            let brokers =
-                run_script(&mut connect_as_admin(&first)?, r#"Metadata 9 {"topics": []}"#)?;
+            let brokers = connect_as_admin(&first)?.run(r#"Metadata 9 {"topics": []}"#)?;
             ensure!(brokers["brokers"].as_array().is_some_and(|all| all.len() == 1), "{brokers}");
             let removed = scope.spawn(|| connect_client(&first, &address, Some("eve")).is_err());
             repair()?;

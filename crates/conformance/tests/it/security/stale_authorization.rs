@@ -22,7 +22,7 @@ fn fetch_request(offset: i64, wait_ms: i32) -> String {
 }
 
 fn fetch_error(runner: &mut ScriptRunner, offset: i64, wait_ms: i32) -> Result<i64> {
-    let response = run_script(runner, &fetch_request(offset, wait_ms))?;
+    let response = runner.run(&fetch_request(offset, wait_ms))?;
     response["responses"][0]["partitions"][0]["errorCode"]
         .as_i64()
         .context("the response has no error code")
@@ -31,7 +31,7 @@ fn fetch_error(runner: &mut ScriptRunner, offset: i64, wait_ms: i32) -> Result<i
 fn produce(admin: &mut ScriptRunner) -> Result<()> {
     let request = r#"Produce 9 {"acks": -1, "timeoutMs": 20000, "topicData": [{"name": "t", "partitionData": [{"index": 0, "records": "batch:count=1"}]}]}
   until responses[0].partitionResponses[0].errorCode = 0"#;
-    run_script(admin, request).map(drop)
+    admin.run(request).map(drop)
 }
 
 /// Creates the topic on one broker, with one record.
@@ -39,10 +39,7 @@ fn create_topic(node: &Node, id: i32) -> Result<()> {
     let assignments = json!([{"partitionIndex": 0, "brokerIds": [id]}]);
     let topic = json!({"name": "t", "numPartitions": -1, "replicationFactor": -1, "assignments": assignments});
     let mut admin = connect_as_admin(node)?;
-    run_script(
-        &mut admin,
-        &format!("CreateTopics 7 {}", json!({"topics": [topic], "timeoutMs": 20_000})),
-    )?;
+    admin.run(&format!("CreateTopics 7 {}", json!({"topics": [topic], "timeoutMs": 20_000})))?;
     produce(&mut admin)
 }
 
@@ -103,8 +100,7 @@ fn a_controller_without_acls_serves_only_super_users() -> Result<()> {
     let mut nodes = builder.program(NodeKind::under_test(), None).format()?;
     let is_served = |node: &Node, name| -> Result<bool> {
         let request = r#"DescribeConfigs 4 {"resources": [{"resourceType": 4, "resourceName": "1", "configurationKeys": null}]}"#;
-        let response =
-            run_script(&mut connect_client(node, node.controller_address(), Some(name))?, request)?;
+        let response = connect_client(node, node.controller_address(), Some(name))?.run(request)?;
         Ok(response["results"][0]["errorCode"] == 0)
     };
     nodes[0].start_as(NodeKind::under_test())?;
@@ -156,8 +152,8 @@ fn ottla_denies_a_waiting_share_fetch_whose_acl_was_deleted() -> Result<()> {
         &mut admin,
         &[acl("eve", ALLOW, READ, (TOPIC, "t")), acl("eve", ALLOW, READ, (GROUP, "g"))],
     )?;
-    let id = run_script(&mut admin, r#"Metadata 12 {"topics": [{"name": "t"}]}"#)?["topics"][0]["topicId"]
-        .clone();
+    let id =
+        admin.run(r#"Metadata 12 {"topics": [{"name": "t"}]}"#)?["topics"][0]["topicId"].clone();
     let share_fetch = |epoch: i32, wait_ms: i32| {
         let request = json!({
             "groupId": "g", "memberId": "AAAAAAAAAAAAAAAAAAAACQ", "shareSessionEpoch": epoch, "maxWaitMs": wait_ms,
@@ -171,16 +167,13 @@ fn ottla_denies_a_waiting_share_fetch_whose_acl_was_deleted() -> Result<()> {
   until errorCode = 0
 ShareGroupHeartbeat 1 {"groupId": "g", "memberId": "AAAAAAAAAAAAAAAAAAAACQ", "memberEpoch": 0, "subscribedTopicNames": ["t"]}
   until assignment.topicPartitions[0].partitions[0] = 0"#;
-    run_script(
-        &mut eve,
-        &format!(
-            "{join}\n{}\n  until responses[0].partitions[0].errorCode = 0",
-            share_fetch(0, 500)
-        ),
-    )?;
+    eve.run(&format!(
+        "{join}\n{}\n  until responses[0].partitions[0].errorCode = 0",
+        share_fetch(0, 500)
+    ))?;
     let response = std::thread::scope(|scope| {
         // This fetch races with the ACL deletion. It must be denied whether it arrives before or after the deletion.
-        let waiting = scope.spawn(|| run_script(&mut eve, &share_fetch(1, 20_000)));
+        let waiting = scope.spawn(|| eve.run(&share_fetch(1, 20_000)));
         delete_acls_of(&mut admin, "eve")?;
         let mut other = connect_as_user(&node, "eve")?;
         wait_until("the ACL deletion", TIMEOUT, || {
@@ -226,12 +219,12 @@ fn automatic_topic_creation_uses_up_the_clients_mutation_quota() -> Result<()> {
     let quota = r#"AlterClientQuotas 1 {"entries": [{"entity": [{"entityType": "user", "entityName": "eve"}], "ops": [{"key": "controller_mutation_rate", "value": 0.01}]}]}
 DescribeClientQuotas 1 {"components": []}
   until entries[0].entity[0].entityName = "eve""#;
-    run_script(&mut connect_as_admin(&node)?, quota)?;
+    connect_as_admin(&node)?.run(quota)?;
     let mut eve = connect_as_user(&node, "eve")?;
     let script = r#"Metadata 9 {"topics": [{"name": "automatic"}], "allowAutoTopicCreation": true}
   until topics[0].errorCode = 0
 CreateTopics 7 {"topics": [{"name": "explicit", "numPartitions": 1, "replicationFactor": 1}], "timeoutMs": 20000}"#;
-    let response = run_script(&mut eve, script)?;
+    let response = eve.run(script)?;
     ensure!(
         response["topics"][0]["errorCode"] == 89,
         "expected THROTTLING_QUOTA_EXCEEDED: {response}"

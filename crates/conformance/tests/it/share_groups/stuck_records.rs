@@ -4,7 +4,8 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use ottla_client::Acknowledgement::{Accept, Reject, Release};
-use ottla_testkit::{Cluster, TempDir, ottla_binary, run_ottla_at, run_with_timeout, wait_until};
+use ottla_conformance::link_tools;
+use ottla_testkit::{Cluster, TempDir, run_ottla_at, run_with_timeout, wait_until};
 
 use super::members::{create_share_group, expect_poll, share_consumer};
 use super::{SETTINGS, TIMEOUT};
@@ -58,11 +59,7 @@ impl Fixture {
 
 fn run_kafka_script(cluster: &Cluster, name: &str, line: &str) -> Result<()> {
     let links = TempDir::new("links")?;
-    run_with_timeout(
-        Command::new(ottla_binary()?).arg("link-tools").arg(links.path()),
-        "",
-        TIMEOUT,
-    )?;
+    link_tools(links.path())?;
     let mut command = Command::new(links.path().join(format!("kafka-{name}.sh")));
     command.args(["--bootstrap-server", cluster.bootstrap()]).args(line.split(' '));
     let output = run_with_timeout(&mut command, "", TIMEOUT)?;

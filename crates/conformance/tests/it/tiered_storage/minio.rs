@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::{Driver, ensure_java};
 use ottla_testkit::{
-    Node, NodeKind, NodeOptions, Process, Signal, TempDir, free_port, http_get, peer_path,
+    Node, NodeKind, NodeOptions, Process, Signal, TempDir, free_address, http_get, peer_path,
     report_skip, wait_for, wait_until,
 };
 use serde_json::json;
@@ -31,7 +31,7 @@ impl Minio {
             report_skip(test, "minio", "the server is not installed");
             return Ok(None);
         }
-        let (dir, address) = (TempDir::new("minio")?, format!("127.0.0.1:{}", free_port()?));
+        let (dir, address) = (TempDir::new("minio")?, free_address()?);
         std::fs::create_dir_all(dir.path().join("data/tier"))?;
         let mut command = Command::new(program);
         command

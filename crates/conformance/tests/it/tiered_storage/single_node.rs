@@ -4,7 +4,7 @@ use std::os::unix::fs::FileExt as _;
 
 use anyhow::{Context, Result, ensure};
 use ottla_conformance::{Driver, ensure_java};
-use ottla_testkit::{Node, NodeKind, TempDir, free_port, http_get, wait_until};
+use ottla_testkit::{Node, NodeKind, TempDir, free_address, http_get, wait_until};
 use serde_json::{Value, json};
 
 use super::{TIMEOUT, TieredTopic, files_below, ottla, ottla_json, prompt_options};
@@ -22,7 +22,7 @@ struct Fixture {
 impl Fixture {
     /// Starts a broker with a topic whose older records are only in the store.
     fn start() -> Result<Self> {
-        let (dir, http) = (TempDir::new("tier")?, format!("127.0.0.1:{}", free_port()?));
+        let (dir, http) = (TempDir::new("tier")?, free_address()?);
         std::fs::create_dir(dir.path().join("bucket"))?;
         let root = dir.path().display();
         let options = prompt_options()

@@ -1,7 +1,7 @@
 //! Read-only topics with transactions and faults.
 
 use anyhow::{Result, ensure};
-use ottla_testkit::{TempDir, free_port, wait_until};
+use ottla_testkit::{TempDir, free_address, wait_until};
 
 use super::TIMEOUT;
 use super::isolation::begin_transaction;
@@ -24,7 +24,7 @@ fn imported_transaction_is_not_reported_as_hanging() -> Result<()> {
     runtime.block_on(producer.commit())?;
     source.wait_for_log("copied a segment", 1)?;
 
-    let listener = format!("127.0.0.1:{}", free_port()?);
+    let listener = free_address()?;
     let standby = running_node(options.with_property("ottla.http.listener", &listener))?;
     standby.ottla(&format!("tier restore {} --yes --read-only", properties_path(&standby)), "")?;
 

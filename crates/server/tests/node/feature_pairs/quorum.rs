@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::{
-    DiskCall, Node, NodeKind, SmallDisk, TempDir, free_port, wait_for, wait_until,
+    DiskCall, Node, NodeKind, SmallDisk, TempDir, free_address, wait_for, wait_until,
 };
 
 use super::{TIMEOUT, options, recover_quorum, start_cluster, stop_and_back_up};
@@ -108,7 +108,7 @@ fn nodes_reject_a_second_recovery_until_it_is_repeated() -> Result<()> {
 fn liveness_probe_fails_while_the_metadata_disk_hangs() -> Result<()> {
     simulated!();
 
-    let http = format!("127.0.0.1:{}", free_port()?);
+    let http = free_address()?;
     let settings = format!("ottla.http.listener={http} broker.session.timeout.ms=3000");
     let controllers = start_controllers(1, &options(&settings))?;
     let responds = |path, status| http_get(&http, path).is_ok_and(|it| it.0 == status);
@@ -125,7 +125,7 @@ fn liveness_probe_fails_while_the_metadata_disk_hangs() -> Result<()> {
 fn combined_node_is_not_ready_while_its_metadata_disk_hangs() -> Result<()> {
     simulated!();
 
-    let http = format!("127.0.0.1:{}", free_port()?);
+    let http = free_address()?;
     let settings = "broker.session.timeout.ms=3000 broker.heartbeat.interval.ms=500";
     let node = running_node(options(settings).with_property("ottla.http.listener", &http))?;
     let responds = |status| http_get(&http, "/readyz").is_ok_and(|it| it.0 == status);

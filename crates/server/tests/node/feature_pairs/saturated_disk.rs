@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use ottla_sim_os::{Control, DiskState};
-use ottla_testkit::{DiskFiller, Node, NodeKind, files_below, free_port, http_get, wait_until};
+use ottla_testkit::{DiskFiller, Node, NodeKind, files_below, free_address, http_get, wait_until};
 
 use super::{TIMEOUT, options, start_on_own_host};
 use crate::group_commit::RawProducer;
@@ -107,7 +107,7 @@ fn inject(node: &mut Node, fault: Fault, has_ended: &AtomicBool) -> Result<()> {
 }
 
 fn check_nothing_is_lost(fault: Fault, is_write_through: bool, io_threads: &str) -> Result<()> {
-    let http = format!("127.0.0.1:{}", free_port()?);
+    let http = free_address()?;
     let mut node = start_node(&http, is_write_through, io_threads)?;
     let bootstrap = node.bootstrap().to_owned();
     let has_ended = AtomicBool::new(false);

@@ -5,12 +5,12 @@ use std::net::TcpListener;
 use anyhow::{Context as _, Result, ensure};
 use ottla_client::{Connection, ConnectionOptions};
 use ottla_protocol::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
-use ottla_testkit::{Node, Role, free_port, wait_until};
+use ottla_testkit::{Node, Role, free_address, wait_until};
 use ottla_types::Uuid;
 
 use super::TIMEOUT;
 use super::support::{BOOTSTRAP_SERVERS, cluster, set};
-use crate::brokers::{create_topic, describe_quorum, quorum_leader};
+use crate::brokers::{describe_quorum, quorum_leader};
 use crate::support::{launch, run_ok};
 
 #[test]
@@ -21,7 +21,7 @@ fn quorum_returns_after_controllers_swap_addresses_or_some_move() -> Result<()> 
     let [a, b, c] = [0, 1, 2].map(|index| nodes[index].controller_address());
     run_at(&nodes, "formatted", [a, b, c])?;
     run_at(&nodes, "swapped", [b, c, a])?;
-    run_at(&nodes, "two-moved", [b, &new_address()?, &new_address()?])
+    run_at(&nodes, "two-moved", [b, &free_address()?, &free_address()?])
 }
 
 #[test]
@@ -46,13 +46,13 @@ fn secured_quorum_returns_after_all_controllers_move() -> Result<()> {
     }
     nodes.format_all()?;
     run_at(&nodes, "formatted", [0, 1, 2].map(|index| nodes[index].controller_address()))?;
-    run_at(&nodes, "moved", [&new_address()?, &new_address()?, &new_address()?])
+    run_at(&nodes, "moved", [&free_address()?, &free_address()?, &free_address()?])
 }
 
 #[test]
 fn moved_leader_is_named_only_with_its_new_address() -> Result<()> {
     let nodes = cluster(3, Role::Controller, 0).format()?;
-    let addresses = [new_address()?, new_address()?, new_address()?];
+    let addresses = [free_address()?, free_address()?, free_address()?];
     for (node, address) in nodes.iter().zip(&addresses) {
         set(node, "listeners", &format!("CONTROLLER://{address}"))?;
         set(node, BOOTSTRAP_SERVERS, &addresses.join(","))?;
@@ -89,7 +89,7 @@ fn unreachable_advertised_address_is_not_committed() -> Result<()> {
     nodes[leader].process()?.wait_for_output("rejected a voter's unreachable address", TIMEOUT)?;
     // The leader needs the voter with the mistyped address for a majority.
     nodes[other].kill9()?;
-    create_topic(&nodes[3], "orders", "1")?;
+    nodes[3].create_topic("orders", 1)?;
     let quorum = describe_quorum(&nodes[3])?;
     ensure!(
         quorum["endpoints"][mistyped]["address"] == nodes[mistyped].controller_address(),
@@ -111,10 +111,6 @@ async fn fetch_leader(address: &str) -> Option<(usize, Option<String>)> {
     let leader = response.responses.first()?.partitions.first()?.current_leader.leader_id;
     let address = response.node_endpoints.first().map(|it| format!("{}:{}", it.host, it.port));
     Some((usize::try_from(leader).ok()?, address))
-}
-
-fn new_address() -> Result<String> {
-    Ok(format!("127.0.0.1:{}", free_port()?))
 }
 
 /// Runs the controllers at these addresses until the broker is served and the voter set has the addresses.

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::TIMEOUT;
 use super::support::{BOOTSTRAP_SERVERS, cluster, run_on, set};
-use crate::brokers::{create_topic, quorum_leader};
+use crate::brokers::quorum_leader;
 use crate::controllers::{corrupt_file, wait_for_voters};
 use crate::support::{check_failure, launch, properties_path, run_ottla};
 
@@ -37,7 +37,7 @@ fn recovery_from_a_stale_voter_keeps_records_and_excludes_the_old_majority() -> 
     // Node 1 misses all of this, and still has broker 4 in the ISR.
     nodes[3].stop()?;
     run_on(&nodes[4], "produce orders", "b\n")?;
-    create_topic(&nodes[4], "late", "1")?;
+    nodes[4].create_topic("late", 1)?;
     run_on(&nodes[4], "produce late", "late-record\n")?;
     nodes[1..3].iter_mut().try_for_each(Node::kill9)?;
 
@@ -88,7 +88,7 @@ fn recovery_from_a_stale_voter_keeps_records_and_excludes_the_old_majority() -> 
     check_failure("superseded", &restarted, 1, &["failed to open", "ottla quorum rejoin"])?;
     grow_to_three_voters(&mut nodes)?;
     nodes[0].kill9()?;
-    create_topic(&nodes[3], "after", "1")
+    nodes[3].create_topic("after", 1)
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn new_controller_is_recovered_from_the_copy_of_a_broker() -> Result<()> {
     simulated!();
 
     let mut nodes = cluster(1, Role::Controller, 1).start()?;
-    create_topic(&nodes[1], "orders", "1")?;
+    nodes[1].create_topic("orders", 1)?;
     let copy = nodes[1].data_dir().display().to_string();
     let recover = ["recover", "--yes", "--keep-isr", "--from", &copy];
     let log = nodes[0].data_dir().join("__cluster_metadata-0");
@@ -165,7 +165,7 @@ fn copy_of_a_wiped_controller_does_not_win_by_its_epoch() -> Result<()> {
     simulated!();
 
     let mut nodes = cluster(1, Role::Controller, 1).start()?;
-    create_topic(&nodes[1], "orders", "1")?;
+    nodes[1].create_topic("orders", 1)?;
     run_on(&nodes[1], "produce orders", "a\n")?;
     nodes.iter_mut().try_for_each(Node::kill9)?;
     fs::remove_dir_all(nodes[0].data_dir())?;

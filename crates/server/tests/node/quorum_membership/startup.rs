@@ -149,7 +149,7 @@ fn shutdown_with_a_failed_write_exits_with_1() -> Result<()> {
     simulated!();
 
     let mut node = running_node(NodeOptions::default())?;
-    crate::brokers::create_topic(&node, "orders", "1")?;
+    node.create_topic("orders", 1)?;
     fs::create_dir(node.data_dir().join(".kafka_cleanshutdown"))?;
     let process = node.process()?;
     process.terminate()?;
