@@ -102,55 +102,83 @@ where
     let no_leader = Arc::new(ClientError::from(no_leader));
 
     let mut results = PartitionResults::new();
-    let mut by_leader = BTreeMap::<NodeId, TopicPartitions>::new();
     for topic in topics {
-        let name = Str::from(topic.name.as_str());
         let pending = topic.partitions.iter().map(|it| (it.index, Err(no_leader.clone())));
         results.insert(topic.name.clone(), pending.collect());
-        for (leader, index) in topic.partitions.iter().filter_map(|it| Some((it.leader?, it.index)))
-        {
-            let led = by_leader.entry(leader).or_default();
-            match led.last_mut().filter(|(last, _)| *last == name) {
-                Some((_, indexes)) => indexes.push(index.to_wire()),
-                None => led.push((name.clone(), vec![index.to_wire()])),
-            }
-        }
     }
 
-    let send = |(leader, led): (NodeId, TopicPartitions)| {
+    let mut requests = JoinSet::new();
+    for (leader, led) in group_by_leader(topics) {
         let client = client.clone();
         let request = request(led.clone());
-        async move {
-            (led, async { client.connect_to_broker(leader).await?.send(&request).await }.await)
-        }
-    };
+        requests.spawn(async move {
+            let response = async { client.connect_to_broker(leader).await?.send(&request).await };
+            (led, response.await)
+        });
+    }
 
-    for (led, response) in JoinSet::from_iter(by_leader.into_iter().map(send)).join_all().await {
-        let mut set = |topic: &str, index: i32, result: PartitionResult<T>| {
-            let slot = results.get_mut(topic).zip(PartitionIndex::from_wire(index));
-            if let Some(slot) = slot.and_then(|(partitions, index)| partitions.get_mut(&index)) {
-                *slot = result;
-            }
-        };
-
+    for (led, response) in requests.join_all().await {
         match response.map_err(Arc::new) {
             Ok(response) => read(response, &mut |topic, index, code, value| {
-                let checked = BrokerError::check(code, None, || {
-                    if code == ErrorCode::TopicAuthorizationFailed.code() {
-                        format!("{topic}-{index} (requires {operation} on topic {topic})")
-                    } else {
-                        format!("{topic}-{index}")
-                    }
-                });
-                set(topic, index, checked.map(|()| value).map_err(|it| Arc::new(it.into())));
+                let result = check_error_code(topic, index, code, operation).map(|()| value);
+                set_result(&mut results, topic, index, result);
             }),
             Err(error) => {
                 for (topic, indexes) in led {
-                    indexes.into_iter().for_each(|index| set(&topic, index, Err(error.clone())));
+                    for index in indexes {
+                        set_result(&mut results, &topic, index, Err(error.clone()));
+                    }
                 }
             }
         }
     }
 
     results
+}
+
+/// Leaves out the partitions without a leader.
+fn group_by_leader(topics: &[TopicMetadata]) -> BTreeMap<NodeId, TopicPartitions> {
+    let mut by_leader = BTreeMap::<NodeId, TopicPartitions>::new();
+
+    for topic in topics {
+        let name = Str::from(topic.name.as_str());
+        for partition in &topic.partitions {
+            let Some(leader) = partition.leader else { continue };
+            let index = partition.index.to_wire();
+
+            let led = by_leader.entry(leader).or_default();
+            match led.last_mut() {
+                Some((last, indexes)) if *last == name => indexes.push(index),
+                _ => led.push((name.clone(), vec![index])),
+            }
+        }
+    }
+
+    by_leader
+}
+
+fn check_error_code(topic: &str, index: i32, code: i16, operation: &str) -> PartitionResult<()> {
+    let checked = BrokerError::check(code, None, || {
+        if code == ErrorCode::TopicAuthorizationFailed.code() {
+            format!("{topic}-{index} (requires {operation} on topic {topic})")
+        } else {
+            format!("{topic}-{index}")
+        }
+    });
+    checked.map_err(|error| Arc::new(error.into()))
+}
+
+/// Ignores a partition that was not requested.
+fn set_result<T>(
+    results: &mut PartitionResults<T>,
+    topic: &str,
+    index: i32,
+    result: PartitionResult<T>,
+) {
+    if let Some(partitions) = results.get_mut(topic)
+        && let Some(index) = PartitionIndex::from_wire(index)
+        && let Some(slot) = partitions.get_mut(&index)
+    {
+        *slot = result;
+    }
 }

@@ -40,36 +40,23 @@ impl MetadataFiles {
     /// # Errors
     /// Fails if a file is unreadable or corrupt, or if records are missing.
     pub fn read(path: &Path, limit: Option<Offset>) -> Result<Self, UnusableFile> {
-        let error_at = |path: &Path| {
-            let path = path.to_owned();
-            |error| UnusableFile { path, error }
-        };
         let limit = limit.unwrap_or(Offset(u64::MAX));
         let mut read = Self::default();
-        let is_log = |path: &Path| path.extension().is_some_and(|end| end == "log");
+
         if !path.is_dir() {
             let result =
                 if is_log(path) { read.replay(path, limit) } else { read.load_snapshot(path) };
-            return result.map(|()| read).map_err(error_at(path));
+            result.map_err(error_at(path))?;
+            return Ok(read);
         }
-        let inner = path.join("__cluster_metadata-0");
-        let entries = std::fs::read_dir(if inner.is_dir() { &inner } else { path });
-        let files = entries.and_then(|all| all.map(|entry| Ok(entry?.path())).collect());
-        let mut files: Vec<PathBuf> = files.map_err(error_at(path))?;
-        files.sort();
-        let is_usable_snapshot = |path: &&PathBuf| {
+
+        let files = list_sorted_files(path).map_err(error_at(path))?;
+        let newest_snapshot = files.iter().rfind(|path| {
             snapshot_id(path).is_some_and(|(end, _)| end > Offset::ZERO && end <= limit)
-        };
-        if let Some(newest) = files.iter().rfind(is_usable_snapshot) {
-            read.load_snapshot(newest).map_err(error_at(newest))?;
-        } else if let Some((oldest, _)) =
-            files.iter().filter_map(|path| snapshot_id(path)).find(|(end, _)| *end > limit)
-            && let Some(first) = files.iter().find(|path| is_log(path))
-            && !first.ends_with("00000000000000000000.log")
-        {
-            let text =
-                format!("offset {limit} is before the oldest snapshot; choose {oldest} or later");
-            return Err(error_at(first)(io::Error::new(io::ErrorKind::NotFound, text)));
+        });
+        match newest_snapshot {
+            Some(snapshot) => read.load_snapshot(snapshot).map_err(error_at(snapshot))?,
+            None => check_limit_is_retained(&files, limit)?,
         }
 
         for log in files.iter().filter(|path| is_log(path)) {
@@ -119,6 +106,43 @@ impl MetadataFiles {
         };
         try_walk_batches(path, apply).map(drop)
     }
+}
+
+/// The files in `__cluster_metadata-0` if `dir` contains that directory, and otherwise those in `dir`.
+fn list_sorted_files(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let inner = dir.join("__cluster_metadata-0");
+    let dir = if inner.is_dir() { &inner } else { dir };
+
+    let mut files = Vec::new();
+    for entry in std::fs::read_dir(dir)? {
+        files.push(entry?.path());
+    }
+    files.sort();
+    Ok(files)
+}
+
+/// Fails if the start of the log has been deleted in favour of a snapshot that ends after `limit`.
+fn check_limit_is_retained(files: &[PathBuf], limit: Offset) -> Result<(), UnusableFile> {
+    let mut snapshots = files.iter().filter_map(|path| snapshot_id(path));
+
+    if let Some((oldest, _)) = snapshots.find(|(end, _)| *end > limit)
+        && let Some(first_log) = files.iter().find(|path| is_log(path))
+        && !first_log.ends_with("00000000000000000000.log")
+    {
+        let text =
+            format!("offset {limit} is before the oldest snapshot; choose {oldest} or later");
+        let error = io::Error::new(io::ErrorKind::NotFound, text);
+        return Err(UnusableFile { path: first_log.clone(), error });
+    }
+    Ok(())
+}
+
+fn is_log(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "log")
+}
+
+fn error_at(path: &Path) -> impl FnOnce(io::Error) -> UnusableFile {
+    move |error| UnusableFile { path: path.to_owned(), error }
 }
 
 /// Parses the end offset and epoch from a snapshot's file name.

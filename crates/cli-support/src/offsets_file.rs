@@ -47,38 +47,37 @@ pub(crate) fn parse_rows(text: &str) -> Result<Vec<OffsetRow>, LineError> {
             Some(columns) => columns.parse_row(number, line),
             None => parse_headerless_row(number, line),
         };
-        let error = match read {
+        let row = match read {
             // A comment line: topic names cannot start with `#`.
             Ok(Some(row)) if row.topic.starts_with('#') => continue,
-            Ok(row) => {
-                if let Some(other) = row.iter().find(|row| {
-                    rows.first().is_some_and(|first| first.group.is_some() != row.group.is_some())
-                }) {
-                    let (found, expected) = if other.group.is_some() { (4, 3) } else { (3, 4) };
-                    let message =
-                        format!("found {found} columns, but previous lines have {expected}");
-                    return Err(LineError::new(number, message));
-                }
-                rows.extend(row);
-                continue;
-            }
-            Err(error) => error,
+            Ok(Some(row)) => row,
+            Ok(None) => continue,
+            Err(_) if line.trim_start().starts_with('#') => continue,
+            // A title line above the header.
+            Err(_) if number < first_header && has_single_cell(line) => continue,
+            Err(error) => return Err(error),
         };
 
-        // Skip a single-cell title line above the header.
-        let is_title = number < first_header
-            && [',', ';', '\t']
-                .iter()
-                .all(|separator| split_cells(line, *separator).is_ok_and(|it| it.len() == 1));
-        if !is_title && !line.trim_start().starts_with('#') {
-            return Err(error);
+        if let Some(first) = rows.first()
+            && first.group.is_some() != row.group.is_some()
+        {
+            let (found, expected) = if row.group.is_some() { (4, 3) } else { (3, 4) };
+            let message = format!("found {found} columns, but previous lines have {expected}");
+            return Err(LineError::new(number, message));
         }
+        rows.push(row);
     }
 
     if rows.is_empty() {
         return Err(LineError::new(1, "the file has no offsets"));
     }
     Ok(rows)
+}
+
+fn has_single_cell(line: &str) -> bool {
+    [',', ';', '\t']
+        .iter()
+        .all(|separator| split_cells(line, *separator).is_ok_and(|cells| cells.len() == 1))
 }
 
 /// Whether a line has no content. Spreadsheets write empty rows as bare separators, and may begin the file with `sep=`.

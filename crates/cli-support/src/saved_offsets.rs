@@ -46,12 +46,11 @@ pub async fn load(
     let (mut plans, duplicates) =
         read.map_err(|error| LoadOffsetsError::Invalid(vec![with_path(&error)]))?;
 
-    let is_missing = |group: &&&str| !plans.contains_key(**group);
-    let missing_groups = named
+    let missing_groups: Vec<String> = named
         .iter()
-        .filter(is_missing)
-        .map(|group| format!("{path} has no offsets for group {group}"));
-    let missing_groups: Vec<String> = missing_groups.collect();
+        .filter(|group| !plans.contains_key(**group))
+        .map(|group| format!("{path} has no offsets for group {group}"))
+        .collect();
     if !missing_groups.is_empty() {
         return Err(LoadOffsetsError::Invalid(missing_groups));
     }
@@ -61,21 +60,22 @@ pub async fn load(
     let topics: Vec<&str> = topics.collect::<BTreeSet<&str>>().into_iter().collect();
     let metadata = client.metadata(Some(&topics), false).await.map_err(LoadOffsetsError::Client)?;
 
-    if unknown_partition_errors(&plans, &metadata, &[]).is_empty() {
-        let without_lines =
-            |plan: Offsets| plan.into_iter().map(|(key, (at, _))| (key, at)).collect();
-        let plans = plans.into_iter().map(|(group, plan)| (group, without_lines(plan))).collect();
-        return Ok((plans, duplicates.iter().map(|error| with_path(error)).collect()));
+    if !unknown_partition_errors(&plans, &metadata, &[]).is_empty() {
+        // Only the suggestions in the error messages need the names of all topics.
+        let all = client.metadata(None, false).await.map_err(LoadOffsetsError::Client)?.topics;
+        let names: Vec<&str> = all.iter().map(|topic| topic.name.as_str()).collect();
+
+        let errors = unknown_partition_errors(&plans, &metadata, &names);
+        return Err(LoadOffsetsError::Invalid(
+            errors.iter().map(|error| with_path(error)).collect(),
+        ));
     }
 
-    let all = client.metadata(None, false).await.map_err(LoadOffsetsError::Client)?.topics;
-    let all: Vec<&str> = all.iter().map(|topic| topic.name.as_str()).collect();
-    Err(LoadOffsetsError::Invalid(
-        unknown_partition_errors(&plans, &metadata, &all)
-            .iter()
-            .map(|error| with_path(error))
-            .collect(),
-    ))
+    let without_lines =
+        |plan: Offsets| plan.into_iter().map(|(key, (offset, _line))| (key, offset)).collect();
+    let offsets = plans.into_iter().map(|(group, plan)| (group, without_lines(plan))).collect();
+    let warnings = duplicates.iter().map(|error| with_path(error)).collect();
+    Ok((offsets, warnings))
 }
 
 /// Errors for lines that refer to unknown topics or partitions, without duplicates. `all` lists the existing topic

@@ -67,28 +67,10 @@ pub(crate) async fn handle(
                 sign_in::sign_in(console, request, credentials).await.map(with_cookie)
             }
             "sign-out" => Ok(with_cookie(sign_in::sign_out(console, request))),
-            _ => {
-                let session =
-                    sign_in::find_session(console, request)?.ok_or_else(ApiError::signed_out)?;
-                if session.is_revoked().await {
-                    sign_in::sign_out(console, request);
-                    return Err(ApiError::signed_out());
-                }
-
-                // Permits are granted in order, and the session's comes first, so one user cannot take them all.
-                let _permits = (session.requests.acquire().await, console.requests.acquire().await);
-                let size = body.size_hint().upper().and_then(|it| usize::try_from(it).ok());
-                let size = size.unwrap_or(usize::MAX).min(body_limit(name));
-                let request_buffer = reserve_request(console, size)?;
-
-                let mut caller = session.caller();
-                caller.browser = guard::peer_address(request);
-                let value = Box::pin(dispatch(console, &caller, name, body)).await?;
-                drop(request_buffer);
-                counted_response(&console.buffers, value)
-            }
+            _ => handle_signed_in(console, name, request, body).await,
         }
     };
+
     let result = tokio::time::timeout(TIMEOUT, call).await.unwrap_or_else(|_| {
         let message = format!("timed out after {} seconds", TIMEOUT.as_secs());
         Err(Failure::new(Exit::Connection, message)
@@ -96,6 +78,31 @@ pub(crate) async fn handle(
             .into())
     });
     result.map_err(|error| explain_unreachable(console, error))
+}
+
+async fn handle_signed_in(
+    console: &Arc<Console>,
+    name: &str,
+    request: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let session = sign_in::find_session(console, request)?.ok_or_else(ApiError::signed_out)?;
+    if session.is_revoked().await {
+        sign_in::sign_out(console, request);
+        return Err(ApiError::signed_out());
+    }
+
+    // Permits are granted in order, and the session's comes first, so one user cannot take them all.
+    let _permits = (session.requests.acquire().await, console.requests.acquire().await);
+    let size = body.size_hint().upper().and_then(|it| usize::try_from(it).ok());
+    let size = size.unwrap_or(usize::MAX).min(body_limit(name));
+    let request_buffer = reserve_request(console, size)?;
+
+    let mut caller = session.caller();
+    caller.browser = guard::peer_address(request);
+    let value = Box::pin(dispatch(console, &caller, name, body)).await?;
+    drop(request_buffer);
+    counted_response(&console.buffers, value)
 }
 
 /// The client's hint is to start a broker, which is wrong if that broker serves this page.

@@ -40,29 +40,19 @@ pub(crate) fn check(operations: &[Operation], report: &mut Report) {
         }
     }
 
-    // Compute a running maximum: replace each commit with the highest commit acknowledged up to its end time.
     for commits in acked.values_mut() {
-        commits.sort_by_key(|commit| commit.ended);
-        let mut highest: Option<AckedCommit> = None;
-        for commit in commits {
-            let up_to_now = highest.filter(|highest| commit.offset <= highest.offset);
-            let best = up_to_now.unwrap_or(*commit);
-            highest = Some(best);
-            *commit = AckedCommit { ended: commit.ended, ..best };
-        }
+        to_running_maximum(commits);
     }
 
     for Operation { client, begun, deed, .. } in operations {
         let OperationKind::Committed(offsets) = deed else { continue };
         for (partition, offset) in offsets {
-            let commits = acked.get(partition).map_or(&[][..], |commits| &commits[..]);
-            let before = commits.partition_point(|commit| commit.ended < *begun);
-            let Some(highest) = before.checked_sub(1).and_then(|at| commits.get(at)) else {
-                continue;
-            };
+            let Some(commits) = acked.get(partition) else { continue };
+            let Some(highest) = highest_before(commits, *begun) else { continue };
 
-            let since = effective_until.get(&(*partition, *offset));
-            if *offset < highest.offset && since.is_none_or(|until| *until < highest.begun) {
+            let until = effective_until.get(&(*partition, *offset));
+            let may_be_later_commit = until.is_some_and(|until| *until >= highest.begun);
+            if *offset < highest.offset && !may_be_later_commit {
                 report.add_finding(Finding {
                     anomaly: Anomaly::LostCommit,
                     client: *client,
@@ -73,4 +63,23 @@ pub(crate) fn check(operations: &[Operation], report: &mut Report) {
             }
         }
     }
+}
+
+/// Sorts the commits by end time, and replaces each with the highest commit acknowledged up to its end time.
+fn to_running_maximum(commits: &mut [AckedCommit]) {
+    commits.sort_by_key(|commit| commit.ended);
+
+    let Some(mut highest) = commits.first().copied() else { return };
+    for commit in commits {
+        if commit.offset > highest.offset {
+            highest = *commit;
+        }
+        *commit = AckedCommit { ended: commit.ended, ..highest };
+    }
+}
+
+/// The highest commit acknowledged before `time`.
+fn highest_before(running_maximum: &[AckedCommit], time: MonoTime) -> Option<&AckedCommit> {
+    let count = running_maximum.partition_point(|commit| commit.ended < time);
+    running_maximum.get(count.checked_sub(1)?)
 }

@@ -170,52 +170,46 @@ fn to_operation_kind(
         None => None,
     };
 
-    let partition_offset = |row: &Row| match row {
-        ([Some(partition), Some(offset), _], 2) => {
-            Some((to_partition_index(*partition)?, Offset(*offset)))
+    Ok(match (key, outcome) {
+        ("send", Some(outcome)) => OperationKind::Send(convert_rows(rows, to_sent)?, outcome),
+        ("poll", None) => OperationKind::Poll(convert_rows(rows, to_read)?),
+        ("assign", None) if rows.is_empty() => OperationKind::Assign,
+        ("assign", None) => return Err(WRONG_FIELDS),
+        ("commit", Some(outcome)) => {
+            OperationKind::Commit(convert_rows(rows, to_partition_offset)?, outcome)
         }
-        _ => None,
-    };
-
-    let deed = match (key, outcome) {
-        ("send", Some(outcome)) => {
-            let sent = |row: &Row| match row {
-                ([Some(partition), Some(value), offset], 3) => Some(Sent {
-                    partition: to_partition_index(*partition)?,
-                    value: Value(*value),
-                    offset: offset.map(Offset),
-                }),
-                _ => None,
-            };
-            rows.iter()
-                .map(sent)
-                .collect::<Option<_>>()
-                .map(|sent| OperationKind::Send(sent, outcome))
-        }
-        ("poll", None) => {
-            let read = |row: &Row| match row {
-                ([Some(partition), Some(offset), Some(value)], 3) => Some(Read {
-                    partition: to_partition_index(*partition)?,
-                    offset: Offset(*offset),
-                    value: Value(*value),
-                }),
-                _ => None,
-            };
-            rows.iter().map(read).collect::<Option<_>>().map(OperationKind::Poll)
-        }
-        ("assign", None) => rows.is_empty().then_some(OperationKind::Assign),
-        ("commit", Some(outcome)) => rows
-            .iter()
-            .map(partition_offset)
-            .collect::<Option<_>>()
-            .map(|offsets| OperationKind::Commit(offsets, outcome)),
-        ("committed", None) => {
-            rows.iter().map(partition_offset).collect::<Option<_>>().map(OperationKind::Committed)
-        }
+        ("committed", None) => OperationKind::Committed(convert_rows(rows, to_partition_offset)?),
         _ => return Err("unknown operation, or unexpected or missing outcome"),
-    };
+    })
+}
 
-    deed.ok_or("a row has the wrong fields for this operation")
+const WRONG_FIELDS: &str = "a row has the wrong fields for this operation";
+
+fn convert_rows<T>(rows: &[Row], convert: fn(&Row) -> Option<T>) -> Result<Vec<T>, &'static str> {
+    rows.iter().map(|row| convert(row).ok_or(WRONG_FIELDS)).collect()
+}
+
+fn to_sent(row: &Row) -> Option<Sent> {
+    let ([Some(partition), Some(value), offset], 3) = *row else { return None };
+    Some(Sent {
+        partition: to_partition_index(partition)?,
+        value: Value(value),
+        offset: offset.map(Offset),
+    })
+}
+
+fn to_read(row: &Row) -> Option<Read> {
+    let ([Some(partition), Some(offset), Some(value)], 3) = *row else { return None };
+    Some(Read {
+        partition: to_partition_index(partition)?,
+        offset: Offset(offset),
+        value: Value(value),
+    })
+}
+
+fn to_partition_offset(row: &Row) -> Option<(PartitionIndex, Offset)> {
+    let ([Some(partition), Some(offset), _], 2) = *row else { return None };
+    Some((to_partition_index(partition)?, Offset(offset)))
 }
 
 fn to_partition_index(partition: u64) -> Option<PartitionIndex> {

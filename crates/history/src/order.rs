@@ -27,16 +27,19 @@ pub(crate) fn check(
                 for sent in sent {
                     let Some(offset) = sent.offset else { continue };
                     let previous = last_sent.insert((client, sent.partition), (offset, at));
-                    if let Some((_, last_operation)) = previous.filter(|(last, _)| offset <= *last)
-                    {
-                        let anomaly = if last_operation == at {
-                            Anomaly::IntNonmonotonicSend
-                        } else {
-                            Anomaly::NonmonotonicSend
-                        };
-                        let found = finding(anomaly, client, sent.partition, offset, sent.value);
-                        report.add_finding(found);
+                    let Some((last, last_operation)) = previous else { continue };
+                    if offset > last {
+                        continue;
                     }
+
+                    let same_operation = last_operation == at;
+                    let anomaly = if same_operation {
+                        Anomaly::IntNonmonotonicSend
+                    } else {
+                        Anomaly::NonmonotonicSend
+                    };
+                    let found = finding(anomaly, client, sent.partition, offset, sent.value);
+                    report.add_finding(found);
                 }
             }
             OperationKind::Poll(read) => {
@@ -44,22 +47,19 @@ pub(crate) fn check(
                     let previous = last_read.insert((client, read.partition), (read.offset, at));
                     let Some((last, last_operation)) = previous else { continue };
 
-                    let same_operation = last_operation == at;
-                    let anomaly = if read.offset <= last {
-                        if same_operation {
-                            Anomaly::IntNonmonotonicPoll
-                        } else {
-                            Anomaly::NonmonotonicPoll
-                        }
-                    } else if has_record_between(
-                        observed_offsets,
-                        read.partition,
-                        last,
-                        read.offset,
-                    ) {
-                        if same_operation { Anomaly::IntPollSkip } else { Anomaly::PollSkip }
-                    } else {
+                    let moved_back = read.offset <= last;
+                    if !moved_back
+                        && !has_record_between(observed_offsets, read.partition, last, read.offset)
+                    {
                         continue;
+                    }
+
+                    let same_operation = last_operation == at;
+                    let anomaly = match (moved_back, same_operation) {
+                        (true, true) => Anomaly::IntNonmonotonicPoll,
+                        (true, false) => Anomaly::NonmonotonicPoll,
+                        (false, true) => Anomaly::IntPollSkip,
+                        (false, false) => Anomaly::PollSkip,
                     };
 
                     let found = finding(anomaly, client, read.partition, read.offset, read.value);

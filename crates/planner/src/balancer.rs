@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use ottla_types::{MonoTime, NodeId, TopicPartition};
 
-use crate::{Actions, Cluster, Goal, Liveness, Partition, Progress, Scheduler, plan};
+use crate::{Actions, Cluster, Goal, Liveness, Partition, Plan, Progress, Scheduler, plan};
 
 /// The settings of automatic balancing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -135,19 +135,7 @@ impl Balancer {
         new_known.retain(|id| cluster.brokers.get(id).is_some_and(|broker| !broker.is_draining));
 
         let triggers = self.find_triggers(now, cluster, &hosts, known, rules);
-        // A plan must not delay an evacuation, and may even be waiting for the dead broker.
-        let is_preempted =
-            self.execution.as_ref().zip(triggers.first()).is_some_and(|(running, first)| {
-                let is_blocked = self
-                    .blocked
-                    .iter()
-                    .any(|it| matches!(it, BalancerEvent::Blocked(trigger, _) if trigger == first));
-                match (&running.trigger, first) {
-                    (Trigger::Dead(old), Trigger::Dead(new)) => !new.is_subset(old),
-                    (_, first) => matches!(first, Trigger::Dead(_)) && !is_blocked,
-                }
-            });
-
+        let is_preempted = triggers.first().is_some_and(|first| self.is_preempted_by(first));
         if (has_changed || is_preempted)
             && let Some((trigger, progress)) = self.end_execution()
         {
@@ -255,6 +243,23 @@ impl Balancer {
         all.filter(|(_, ids)| !ids.is_empty()).map(|(kind, ids)| kind(ids)).collect()
     }
 
+    /// Whether the running plan has to make way. It must not delay an evacuation, and may even be waiting for the dead
+    /// broker.
+    fn is_preempted_by(&self, trigger: &Trigger) -> bool {
+        let Some(running) = &self.execution else { return false };
+        let Trigger::Dead(dead) = trigger else { return false };
+
+        if let Trigger::Dead(evacuating) = &running.trigger {
+            return !dead.is_subset(evacuating);
+        }
+
+        let is_blocked = self
+            .blocked
+            .iter()
+            .any(|event| matches!(event, BalancerEvent::Blocked(blocked, _) if blocked == trigger));
+        !is_blocked
+    }
+
     /// Starts a plan for the most urgent trigger that allows one.
     fn start_first(
         &mut self,
@@ -267,8 +272,11 @@ impl Balancer {
         let reported = std::mem::take(&mut self.blocked);
         let is_stable = rules.delay <= now.since(self.stable_since);
 
-        for trigger in triggers.into_iter().filter(|it| is_stable || matches!(it, Trigger::Dead(_)))
-        {
+        for trigger in triggers {
+            let is_evacuation = matches!(trigger, Trigger::Dead(_));
+            if !is_stable && !is_evacuation {
+                continue;
+            }
             if let Some(reason) = self.find_objection(cluster, &trigger, rules) {
                 self.blocked.push(BalancerEvent::Blocked(trigger, reason));
                 continue;
@@ -283,33 +291,28 @@ impl Balancer {
             plan.moves.retain(|it| !it.is_running);
 
             // New brokers are balanced only once, so most partitions must be able to take part.
-            let is_premature =
-                goal == Goal::Balance && cluster.partitions.len() < 10 * plan.skipped;
-            let reason = match plan.blocked.first() {
-                _ if is_premature => Some(
-                    "over a tenth of the partitions have a replica that is out of sync".to_owned(),
-                ),
-                Some((partition, obstacle)) => {
-                    Some(format!("cannot reassign {partition}: {obstacle}"))
-                }
-                None if plan.moves.is_empty() && goal == Goal::FreeDisks => Some(
-                    "no replica can move to another disk; add disk space or delete data".to_owned(),
-                ),
-                None => None,
-            };
-            self.blocked
-                .extend(reason.map(|reason| BalancerEvent::Blocked(trigger.clone(), reason)));
-
-            if !is_premature && (!plan.moves.is_empty() || goal == Goal::Balance) {
-                let scheduler = Scheduler::new(plan.moves, Some(rules.moves_per_broker));
-                events.push(BalancerEvent::Started(trigger.clone(), scheduler.progress()));
-                if !plan.fewer_racks.is_empty() {
-                    events.push(BalancerEvent::FewerRacks(trigger.clone(), plan.fewer_racks));
-                }
-                self.stats.plans += 1;
-                self.execution = Some(Execution { trigger, scheduler });
-                break;
+            if goal == Goal::Balance && cluster.partitions.len() < 10 * plan.skipped {
+                let reason = "over a tenth of the partitions have a replica that is out of sync";
+                self.blocked.push(BalancerEvent::Blocked(trigger, reason.to_owned()));
+                continue;
             }
+
+            // The moves that are possible start even if others are not.
+            if let Some(reason) = describe_shortfall(&plan, &goal) {
+                self.blocked.push(BalancerEvent::Blocked(trigger.clone(), reason));
+            }
+            if plan.moves.is_empty() && goal != Goal::Balance {
+                continue;
+            }
+
+            let scheduler = Scheduler::new(plan.moves, Some(rules.moves_per_broker));
+            events.push(BalancerEvent::Started(trigger.clone(), scheduler.progress()));
+            if !plan.fewer_racks.is_empty() {
+                events.push(BalancerEvent::FewerRacks(trigger.clone(), plan.fewer_racks));
+            }
+            self.stats.plans += 1;
+            self.execution = Some(Execution { trigger, scheduler });
+            break;
         }
 
         events.extend(self.blocked.iter().filter(|it| !reported.contains(it)).cloned());
@@ -338,14 +341,12 @@ impl Balancer {
                 })
             }
             Trigger::Joined(_) => {
-                let brokers = cluster.brokers.iter();
-                down.extend(
-                    brokers
-                        .filter(|(_, it)| {
-                            it.liveness == Liveness::Unresponsive || it.in_maintenance
-                        })
-                        .map(|it| *it.0),
-                );
+                for (id, broker) in &cluster.brokers {
+                    if broker.liveness == Liveness::Unresponsive || broker.in_maintenance {
+                        down.insert(*id);
+                    }
+                }
+
                 (!down.is_empty()).then(|| {
                     format!(
                         "waiting for {}: down, in maintenance mode or not reporting disk usage",
@@ -361,6 +362,19 @@ impl Balancer {
         self.stats = self.stats();
         self.execution.take().map(|execution| (execution.trigger, self.stats.current))
     }
+}
+
+/// Why the plan does not reach its goal, if it does not.
+fn describe_shortfall(plan: &Plan, goal: &Goal) -> Option<String> {
+    if let Some((partition, obstacle)) = plan.blocked.first() {
+        return Some(format!("cannot reassign {partition}: {obstacle}"));
+    }
+    if plan.moves.is_empty() && *goal == Goal::FreeDisks {
+        return Some(
+            "no replica can move to another disk; add disk space or delete data".to_owned(),
+        );
+    }
+    None
 }
 
 fn format_brokers(ids: &BTreeSet<NodeId>) -> String {

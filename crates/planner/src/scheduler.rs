@@ -103,6 +103,14 @@ enum PlacementStage {
     Settled,
 }
 
+#[derive(Default)]
+struct PlacementStatus {
+    /// Whether a replica is being copied to its planned log directory.
+    is_copying: bool,
+    /// Whether a replica is neither in its planned log directory nor being copied there.
+    is_misplaced: bool,
+}
+
 impl Scheduler {
     /// Each broker sends or receives at most `moves_per_broker` partitions at a time, counting those of other clients.
     /// With `None`, all moves start at once.
@@ -153,6 +161,17 @@ impl Scheduler {
         }
 
         ready.retain(|(index, _)| self.tasks[*index].is_active());
+        self.start_ready(cluster, ready, &mut actions);
+        actions
+    }
+
+    /// Starts as many tasks as the limits allow. `ready` has the index and the partition of each.
+    fn start_ready(
+        &mut self,
+        cluster: &Cluster,
+        mut ready: Vec<(usize, &Partition)>,
+        actions: &mut Actions,
+    ) {
         // Partitions that have lost redundancy go first.
         ready.sort_by_key(|(_, partition)| partition.replicas.len() <= partition.isr.len());
 
@@ -161,20 +180,22 @@ impl Scheduler {
         for (index, partition) in ready {
             let task = &mut self.tasks[index];
             let brokers = task.involved_brokers(partition);
-            let is_full = |limit: usize| {
-                // Replacing a reassignment must not wait for that same reassignment to end.
-                running >= RUNNING_MAX
-                    || (!partition.is_reassigning()
-                        && brokers.iter().any(|id| busy.get(id).is_some_and(|it| limit <= *it)))
-            };
-            if !self.moves_per_broker.is_some_and(is_full) {
-                brokers.into_iter().for_each(|id| *busy.entry(id).or_default() += 1);
-                running += 1;
-                task.start(partition, &mut actions);
-            }
-        }
 
-        actions
+            if let Some(limit) = self.moves_per_broker {
+                // Replacing a reassignment must not wait for that same reassignment to end.
+                let has_busy_broker = !partition.is_reassigning()
+                    && brokers.iter().any(|id| busy.get(id).is_some_and(|moves| *moves >= limit));
+                if running >= RUNNING_MAX || has_busy_broker {
+                    continue;
+                }
+            }
+
+            for id in brokers {
+                *busy.entry(id).or_default() += 1;
+            }
+            running += 1;
+            task.start(partition, actions);
+        }
     }
 
     /// Records that the controller has accepted a reassignment.
@@ -335,38 +356,12 @@ impl Task {
             return self.expire(now, MoveState::Cancelled, METADATA_LAG_MAX);
         }
 
-        let name = &self.planned.partition;
-        let mut is_copying = partition.is_reassigning();
-        let mut is_misplaced = false;
-        for (placement, stage) in self.planned.placements.iter().zip(&mut self.stages) {
-            let path =
-                |disk: usize| Some(&cluster.brokers.get(&placement.broker)?.disks.get(disk)?.path);
-            match partition.final_log(placement.broker) {
-                _ if *stage == PlacementStage::Settled => {}
-                Some(log) if path(log.disk) == Some(&placement.path) => {
-                    is_copying |= log.is_future;
-                    *stage = if log.is_future {
-                        PlacementStage::Copying
-                    } else {
-                        PlacementStage::Settled
-                    };
-                }
-                // Another client has chosen a different directory, or has ended its own move.
-                Some(log) if log.is_future || self.planned.is_running => {
-                    *stage = PlacementStage::Settled
-                }
-                _ => {
-                    is_misplaced = true;
-                    // A copy that has disappeared was cancelled or has failed, and is not started again.
-                    if *stage == PlacementStage::Requested && !self.planned.is_running {
-                        actions.place.push((name.clone(), placement.clone()));
-                    }
-                }
-            }
-        }
+        let PlacementStatus { is_copying, is_misplaced } =
+            self.watch_placements(cluster, partition, actions);
+        let is_copying = is_copying || partition.is_reassigning();
 
-        if (is_copying || is_misplaced) && !std::mem::replace(&mut self.is_throttle_repeated, true)
-        {
+        if (is_copying || is_misplaced) && !self.is_throttle_repeated {
+            self.is_throttle_repeated = true;
             self.request_throttle(actions);
         }
 
@@ -381,11 +376,53 @@ impl Task {
         } else if is_misplaced {
             self.expire(now, MoveState::Misplaced, BROKER_TIMEOUT);
         } else if self.planned.elects_leader && self.planned.to.first().is_some_and(should_lead) {
-            actions.elect.push(name.clone());
+            actions.elect.push(self.planned.partition.clone());
             // If the election keeps failing, it is left to the controller's periodic one.
             self.expire(now, MoveState::Done, METADATA_LAG_MAX);
         } else {
             self.state = MoveState::Done;
         }
+    }
+
+    /// Advances the stage of each placement, and requests again those that a broker has not started on.
+    fn watch_placements(
+        &mut self,
+        cluster: &Cluster,
+        partition: &Partition,
+        actions: &mut Actions,
+    ) -> PlacementStatus {
+        let mut status = PlacementStatus::default();
+
+        for (placement, stage) in self.planned.placements.iter().zip(&mut self.stages) {
+            if *stage == PlacementStage::Settled {
+                continue;
+            }
+
+            let path =
+                |disk: usize| Some(&cluster.brokers.get(&placement.broker)?.disks.get(disk)?.path);
+            match partition.final_log(placement.broker) {
+                Some(log) if path(log.disk) == Some(&placement.path) => {
+                    if log.is_future {
+                        status.is_copying = true;
+                        *stage = PlacementStage::Copying;
+                    } else {
+                        *stage = PlacementStage::Settled;
+                    }
+                }
+                // Another client has chosen a different directory, or has ended its own move.
+                Some(log) if log.is_future || self.planned.is_running => {
+                    *stage = PlacementStage::Settled
+                }
+                _ => {
+                    status.is_misplaced = true;
+                    // A copy that has disappeared was cancelled or has failed, and is not started again.
+                    if *stage == PlacementStage::Requested && !self.planned.is_running {
+                        actions.place.push((self.planned.partition.clone(), placement.clone()));
+                    }
+                }
+            }
+        }
+
+        status
     }
 }

@@ -140,12 +140,14 @@ pub(crate) async fn run(
     let cluster_name = args.name.clone();
     let client = connection.into_console_client(terminal)?;
     let schema_registry = open_registry(args.schema_registry()?.as_ref())?;
+
     let listener =
         tokio::net::TcpListener::bind((args.listen.host.as_str(), args.listen.port)).await;
     let listener = listener.map_err(|error| {
         Failure::new(Exit::Failed, format!("failed to listen on {}: {error}", args.listen))
             .with_hint("Choose another address with --listen.")
     })?;
+
     let address = listener.local_addr()?;
     let is_loopback = address.ip().is_loopback();
     if !is_loopback {
@@ -154,12 +156,15 @@ pub(crate) async fn run(
              of the user's"
         ));
     }
+
     // Other users of this machine can connect to loopback too, and must not act with these credentials.
     let needs_code = client.mechanisms.is_empty() && (client.has_credentials || !is_loopback);
     let access_code = needs_code
         .then(|| String::from_iter(ottla_sys::random_bytes::<12>().map(|it| format!("{it:02x}"))));
+
     terminal.print(&Started { url: url("http", address), access_code: access_code.clone() })?;
     terminal.info("Press Ctrl-C to stop.");
+
     let settings = Settings {
         mode: if args.read_only { ConsoleMode::ReadOnly } else { ConsoleMode::ReadWrite },
         allowed_hosts: args.allowed_hosts.into_iter().chain([args.listen.host]).collect(),
@@ -171,6 +176,7 @@ pub(crate) async fn run(
         schema_registry,
         cluster: Box::new(RemoteCluster(client)),
     };
+
     tokio::select! {
         result = ottla_console::serve(listener, settings) => result?,
         () = signals.wait_for_first_signal() => {}

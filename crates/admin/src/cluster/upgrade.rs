@@ -153,35 +153,23 @@ fn plan_level_changes(
     nodes: &[NodeStatus],
     release: MetadataVersion,
 ) -> Vec<LevelChange> {
-    let change = |feature, to, effect: String, irreversible| {
-        let lacks_support = |node: &&NodeStatus| {
-            let (min, max) = node.supports.get(feature).copied().unwrap_or_default();
-            node.error.is_none() && !(min..=max).contains(&to)
-        };
-        let waits_for = nodes.iter().filter(lacks_support).map(|node| node.id).collect();
-        LevelChange {
-            feature,
-            from: levels.get(feature).copied().unwrap_or(0),
-            to,
-            effect,
-            irreversible,
-            waits_for,
-        }
-    };
+    let level_of = |feature: &str| levels.get(feature).copied();
+    let current =
+        level_of(METADATA_VERSION).and_then(MetadataVersion::from_level).unwrap_or(release);
 
-    let current = levels
-        .get(METADATA_VERSION)
-        .copied()
-        .and_then(MetadataVersion::from_level)
-        .unwrap_or(release);
-    let mut all = vec![change(
-        METADATA_VERSION,
-        release.level(),
-        differing_capabilities(current, release),
-        current.formats_differ(release),
-    )];
+    let mut all = vec![LevelChange {
+        feature: METADATA_VERSION,
+        from: level_of(METADATA_VERSION).unwrap_or(0),
+        to: release.level(),
+        effect: differing_capabilities(current, release),
+        irreversible: current.formats_differ(release),
+        waits_for: nodes_without_support(nodes, METADATA_VERSION, release.level()),
+    }];
 
     for feature in Feature::ALL {
+        let from = level_of(feature.name()).unwrap_or(0);
+        let to = feature.default_level(release);
+
         let effect = match feature {
             // A `kraft.version` upgrade needs config changes on every node, so it is done separately (docs/operate/quorum.md).
             Feature::Kraft => continue,
@@ -190,26 +178,36 @@ fn plan_level_changes(
             Feature::EligibleLeaderReplicas => "eligible leader replicas (KIP-966)",
             // An operator can enable level 2 (dead-letter queues) on its own; keep it unless the release is lowered.
             Feature::Share
-                if levels.get(feature.name()) == Some(&2)
-                    && release == MetadataVersion::LATEST
-                    && current <= release =>
+                if from == 2 && release == MetadataVersion::LATEST && current <= release =>
             {
                 continue;
             }
-            Feature::Share
-                if levels.get(feature.name()).is_some_and(|level| *level > 0)
-                    && feature.default_level(release) > 0 =>
-            {
-                "dead-letter queues (KIP-1191)"
-            }
+            Feature::Share if from > 0 && to > 0 => "dead-letter queues (KIP-1191)",
             Feature::Share => "share groups",
             Feature::Streams => "streams groups",
         };
-        all.push(change(feature.name(), feature.default_level(release), effect.to_owned(), false));
+
+        all.push(LevelChange {
+            feature: feature.name(),
+            from,
+            to,
+            effect: effect.to_owned(),
+            irreversible: false,
+            waits_for: nodes_without_support(nodes, feature.name(), to),
+        });
     }
 
     all.retain(|change| change.from != change.to);
     all
+}
+
+/// The ids of the nodes that have responded, and do not support this level.
+fn nodes_without_support(nodes: &[NodeStatus], feature: &str, level: i16) -> Vec<u32> {
+    let lacks_support = |node: &&NodeStatus| {
+        let (min, max) = node.supports.get(feature).copied().unwrap_or_default();
+        node.error.is_none() && !(min..=max).contains(&level)
+    };
+    nodes.iter().filter(lacks_support).map(|node| node.id).collect()
 }
 
 /// Lists the metadata capabilities that only one of the two versions supports.

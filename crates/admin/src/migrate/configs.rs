@@ -92,14 +92,22 @@ const IGNORED_PLUGINS: [(&str, &str); 5] = [
 
 /// Loads a Kafka node's configs as Ottla would at startup.
 pub(super) fn check_kafka_node(id: u32, configs: &Configs, found: &mut Obstacles) {
-    let hidden = Vec::from_iter(configs.iter().filter(|it| it.1.is_none()).map(|it| it.0.as_str()));
-    let visible = configs.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?)));
+    let mut hidden = Vec::new();
+    let mut visible = Vec::new();
+    for (key, value) in configs {
+        match value {
+            Some(value) => visible.push((key.clone(), value.clone())),
+            None => hidden.push(key.as_str()),
+        }
+    }
+
     let file = Some((format!("node {id}"), String::new()));
-    let (problems, notices) =
-        match load(&Input { file, overrides: visible.collect(), ..Input::default() }, &NoLookup) {
-            Ok(loaded) => (Vec::new(), loaded.notices),
-            Err(rejected) => (rejected.problems, rejected.notices),
-        };
+    let input = Input { file, overrides: visible, ..Input::default() };
+    let (problems, notices) = match load(&input, &NoLookup) {
+        Ok(loaded) => (Vec::new(), loaded.notices),
+        Err(rejected) => (rejected.problems, rejected.notices),
+    };
+
     let mut is_incomplete = false;
     for text in problems.iter().map(|problem| problem.error.to_string()) {
         if may_lack_hidden_value(&text, &hidden) {
@@ -125,11 +133,18 @@ pub(super) fn check_kafka_node(id: u32, configs: &Configs, found: &mut Obstacles
             if unchecked.is_empty() { "JAAS files".to_owned() } else { unchecked.join(", ") };
         found.add_for_node(HIDDEN, format!("not checked, because Kafka hides them: {names}"), id);
     }
+
     if has_authorizer(configs) && configs.contains_key("remote.log.metadata.manager.listener.name")
     {
         let detail = format!("make sure that the brokers may use {}", ottla_tier::METADATA_TOPIC);
         found.add_for_node(TIER_PRINCIPAL, detail, id);
     }
+
+    check_ignored_plugins(id, configs, found);
+    check_configs_without_effect(id, &notices, found);
+}
+
+fn check_ignored_plugins(id: u32, configs: &Configs, found: &mut Obstacles) {
     for (key, built_in) in IGNORED_PLUGINS {
         let classes = configs.get(key).and_then(Option::as_deref).unwrap_or_default().split(',');
         let is_custom =
@@ -138,13 +153,16 @@ pub(super) fn check_kafka_node(id: u32, configs: &Configs, found: &mut Obstacles
             found.add_for_node(PLUGIN_IGNORED, format!("Ottla does not load {key}={class}"), id);
         }
     }
+}
+
+fn check_configs_without_effect(id: u32, notices: &[Notice], found: &mut Obstacles) {
     let without_effect = notices.iter().filter_map(|notice| match notice {
         Notice::Inert { name, .. } | Notice::Unknown { name, .. } => Some(name.as_str()),
         _ => None,
     });
-    let names = Vec::from_iter(
-        without_effect.filter(|name| IGNORED_PLUGINS.iter().all(|it| it.0 != *name)),
-    );
+    let is_plugin = |name: &str| IGNORED_PLUGINS.iter().any(|(key, _)| *key == name);
+    let names = Vec::from_iter(without_effect.filter(|name| !is_plugin(name)));
+
     if !names.is_empty() {
         found.add_for_node(NO_EFFECT, format!("without effect in Ottla: {}", names.join(", ")), id);
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ottla_client::{Admin, Election, QuorumDescription};
 use ottla_protocol::DescribeClusterRequest;
-use ottla_types::NodeId;
+use ottla_types::{NodeId, Timestamp};
 
 use self::discovery::{Discovered, Listing, Observations, Probe, next_probe};
 use self::rollout::{Ending, Observation, Rollout, Step};
@@ -382,39 +382,20 @@ impl<'a> Migration<'a> {
             restarted.map(|it| admin_for_brokers(&self.inspector.admin, std::slice::from_ref(it)));
 
         let mut since = None;
-        let mut inventory = Inventory::default();
-        let mut have_voters_changed = false;
-        let is_settled = async || {
-            let admin = &self.inspector.admin;
-            let inspector = &self.inspector;
-            let mut quorum = admin.describe_quorum().await.map_err(|error| error.to_string())?;
-            have_voters_changed = !has_same_voters(&quorum, nodes);
-            if have_voters_changed {
-                return Ok(());
-            }
-
-            inventory = inspector.query_nodes(nodes).await;
-            for inspected in &mut inventory.nodes {
-                inspected.node.is_quorum_leader = quorum.leader == Some(inspected.node.id);
-                if let Err(reason) = &inspected.report {
-                    return Err(format!("node {} is down: {reason}", inspected.node.id));
-                }
-            }
-
-            check_followers(inspector, &inventory, &mut quorum).await?;
-            check_quorum(&quorum, &mut since)?;
-            for admin in restarted.iter().chain([admin]) {
-                check_brokers(admin, nodes).await?;
-            }
+        let mut inventory = None;
+        let poll = async || {
+            inventory =
+                check_settled(&self.inspector, nodes, restarted.as_ref(), &mut since).await?;
             Ok(())
         };
+        self.waiter.poll_until_ok(poll).await?;
 
-        self.waiter.poll_until_ok(is_settled).await?;
-        if have_voters_changed {
+        let Some(inventory) = inventory else {
             return Err(Failure::new(Exit::Conflict, "the quorum's voters have changed")
                 .with_hint("No further nodes were restarted. Run the same command again."));
-        }
-        self.complete_step(&inventory).map(|()| inventory)
+        };
+        self.complete_step(&inventory)?;
+        Ok(inventory)
     }
 }
 
@@ -453,6 +434,36 @@ async fn check_followers(
         }
     }
     Ok(())
+}
+
+/// Returns the inventory if any node may be restarted, `None` if the quorum's voters have changed, and otherwise the
+/// reason to wait. `since` is the state that [`check_quorum`] keeps between polls.
+async fn check_settled(
+    inspector: &ClusterInspector<'_>,
+    nodes: &[ClusterNode],
+    restarted: Option<&Admin>,
+    since: &mut Option<Timestamp>,
+) -> Result<Option<Inventory>, String> {
+    let admin = &inspector.admin;
+    let mut quorum = admin.describe_quorum().await.map_err(|error| error.to_string())?;
+    if !has_same_voters(&quorum, nodes) {
+        return Ok(None);
+    }
+
+    let mut inventory = inspector.query_nodes(nodes).await;
+    for inspected in &mut inventory.nodes {
+        inspected.node.is_quorum_leader = quorum.leader == Some(inspected.node.id);
+        if let Err(reason) = &inspected.report {
+            return Err(format!("node {} is down: {reason}", inspected.node.id));
+        }
+    }
+
+    check_followers(inspector, &inventory, &mut quorum).await?;
+    check_quorum(&quorum, since)?;
+    for admin in restarted.into_iter().chain([admin]) {
+        check_brokers(admin, nodes).await?;
+    }
+    Ok(Some(inventory))
 }
 
 async fn check_brokers(admin: &Admin, nodes: &[ClusterNode]) -> Result<(), String> {

@@ -8,6 +8,7 @@ use ottla_config::BalancerConfig;
 use ottla_metadata::controller::{BrokerMode, parse_broker_ids};
 use ottla_planner::throttle::Configs;
 use ottla_planner::{Broker, Cluster, Disk, Liveness, Partition, ReplicaLog};
+use ottla_protocol::describe_log_dirs_response::DescribeLogDirsResult;
 use ottla_protocol::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use ottla_types::{ErrorCode, NodeId, PartitionIndex, TopicName, TopicPartition};
 use tokio::task::JoinSet;
@@ -160,41 +161,60 @@ pub(crate) async fn add_disks(
         };
 
         broker.is_cordoned = is_cordoned(&response);
-        let size = |bytes: i64| u64::try_from(bytes).unwrap_or(0);
+
         // Kafka lists the directories in no particular order.
-        for dir in
-            BTreeMap::from_iter(response.results.iter().map(|dir| (dir.log_dir.as_str(), dir)))
-                .into_values()
-        {
-            for topic in &dir.topics {
-                let Ok(name) = TopicName::parse(&topic.name) else { continue };
-                for replica in &topic.partitions {
-                    let mut log =
-                        ReplicaLog::new(id, broker.disks.len(), size(replica.partition_size));
-                    log.is_future = replica.is_future_key;
-                    let index = PartitionIndex::from_wire(replica.partition_index);
-                    match index.and_then(|index| {
-                        cluster.partitions.get_mut(&TopicPartition::new(name.clone(), index))
-                    }) {
-                        Some(partition) => partition.logs.push(log),
-                        None => drop(hidden_topics.insert(name.clone())),
-                    }
-                }
-            }
+        let by_path =
+            BTreeMap::from_iter(response.results.iter().map(|dir| (dir.log_dir.as_str(), dir)));
+        for (path, dir) in by_path {
+            let disk_index = broker.disks.len();
+            hidden_topics.extend(add_logs(&mut cluster.partitions, id, disk_index, dir));
 
             let mut disk =
-                Disk::new(dir.log_dir.as_str(), size(dir.total_bytes), size(dir.usable_bytes));
+                Disk::new(path, size_or_zero(dir.total_bytes), size_or_zero(dir.usable_bytes));
             disk.is_cordoned = dir.is_cordoned;
             disk.is_offline = dir.error_code != 0;
             broker.disks.push(disk);
         }
     }
 
-    warnings.extend(hidden_topics.first().map(|topic| {
-        format!("some topics, such as {topic}, are not planned: they have just changed, or you lack the Describe \
-            permission")
-    }));
+    if let Some(topic) = hidden_topics.first() {
+        warnings.push(format!(
+            "some topics, such as {topic}, are not planned: they have just changed, or you lack the Describe permission"
+        ));
+    }
     warnings
+}
+
+/// Adds the logs in one directory to their partitions. Returns the topics of the logs whose partition is unknown.
+fn add_logs(
+    partitions: &mut BTreeMap<TopicPartition, Partition>,
+    broker: NodeId,
+    disk_index: usize,
+    dir: &DescribeLogDirsResult,
+) -> BTreeSet<TopicName> {
+    let mut hidden_topics = BTreeSet::new();
+
+    for topic in &dir.topics {
+        let Ok(name) = TopicName::parse(&topic.name) else { continue };
+        for replica in &topic.partitions {
+            let partition = PartitionIndex::from_wire(replica.partition_index)
+                .and_then(|index| partitions.get_mut(&TopicPartition::new(name.clone(), index)));
+            let Some(partition) = partition else {
+                hidden_topics.insert(name.clone());
+                continue;
+            };
+
+            let mut log = ReplicaLog::new(broker, disk_index, size_or_zero(replica.partition_size));
+            log.is_future = replica.is_future_key;
+            partition.logs.push(log);
+        }
+    }
+
+    hidden_topics
+}
+
+fn size_or_zero(bytes: i64) -> u64 {
+    u64::try_from(bytes).unwrap_or(0)
 }
 
 /// Asks the brokers concurrently and without retries, so that one that has just failed does not hold up the command.

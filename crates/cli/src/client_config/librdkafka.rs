@@ -161,8 +161,8 @@ fn convert_tls(properties: &Properties) -> io::Result<Converted> {
 
 fn convert_sasl(properties: &Properties) -> io::Result<Converted> {
     let get = |key: &str| properties.get(key).map(String::as_str);
-    let [(own, _), ..] = CREDENTIALS;
-    let has_credentials = own.iter().any(|key| properties.contains_key(*key));
+    let [(librdkafka_keys, _), ..] = CREDENTIALS;
+    let has_credentials = librdkafka_keys.iter().any(|key| properties.contains_key(*key));
     if !has_credentials && properties.contains_key("sasl.jaas.config") {
         return Ok(Vec::new());
     }

@@ -147,63 +147,66 @@ pub(crate) async fn run(
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
     match command {
-        QuotaCommand::List => {
-            let found = create_admin(connection)?.describe_client_quotas(&[], false).await?;
-            let quotas = found.into_iter().flat_map(|entry| {
-                let entity = describe_entity(&entry.entity);
-                let components = BTreeMap::from_iter(entry.entity);
-                let set = move |(quota, limit)| QuotaRow {
-                    entity: entity.clone(),
-                    quota,
-                    limit,
-                    components: components.clone(),
-                };
-                entry.values.into_iter().map(set)
-            });
-            terminal.print_rows(quotas.collect::<Vec<_>>(), "No quotas.")?;
-        }
-        QuotaCommand::Alter(args) => {
-            let entity = args.entity();
-            let removed = args.delete.iter().map(|key| (key.as_str(), None));
-            let set = args.set.iter().map(|(key, value)| (key.as_str(), Some(*value)));
-            let changes: Vec<_> = removed.chain(set).collect();
-            if entity.is_empty() || changes.is_empty() {
-                let hint = "For example: ottla quota alter --client importer --set producer_byte_rate=1000000";
-                let message =
-                    "missing arguments: specify --user, --client or --ip, and --set or --delete";
-                return Err(Failure::new(Exit::Usage, message).with_hint(hint));
-            }
-
-            let altered = create_admin(connection)?.alter_client_quotas(&entity, &changes).await;
-            let unknown_key =
-                changes.iter().map(|(key, _)| *key).find(|key| !QUOTA_KEYS.contains(key));
-            altered.map_err(|error| match unknown_key {
-                Some(key) => {
-                    let hint = format!("Valid quotas: {}.", QUOTA_KEYS.join(", "));
-                    with_suggestion(
-                        key,
-                        QUOTA_KEYS.into_iter(),
-                        Failure::from(error).with_hint(hint),
-                    )
-                }
-                None => explain_rejection(error, &args),
-            })?;
-        }
-        QuotaCommand::Top { http } => {
-            let response = http.send("/quotas", None).await?;
-            let mut usages: Vec<QuotaUsage> =
-                serde_json::from_slice(&response).map_err(|error| {
-                    Failure::new(Exit::Failed, format!("failed to parse the quota usage: {error}"))
-                })?;
-
-            usages.sort_by(|one, other| {
-                (other.rate / other.limit).total_cmp(&(one.rate / one.limit))
-            });
-            terminal.print_rows(usages, "No client with a quota is active on this node.")?;
-        }
+        QuotaCommand::List => list(connection, terminal).await?,
+        QuotaCommand::Alter(args) => alter(&args, connection).await?,
+        QuotaCommand::Top { http } => show_usage(&http, terminal).await?,
     }
 
     Ok(Exit::Ok)
+}
+
+async fn list(connection: &ConnectionArgs, terminal: Terminal) -> Result<(), Failure> {
+    let entries = create_admin(connection)?.describe_client_quotas(&[], false).await?;
+
+    let mut rows = Vec::new();
+    for entry in entries {
+        let entity = describe_entity(&entry.entity);
+        let components = BTreeMap::from_iter(entry.entity);
+        for (quota, limit) in entry.values {
+            rows.push(QuotaRow {
+                entity: entity.clone(),
+                quota,
+                limit,
+                components: components.clone(),
+            });
+        }
+    }
+
+    terminal.print_rows(rows, "No quotas.")
+}
+
+async fn alter(args: &AlterArgs, connection: &ConnectionArgs) -> Result<(), Failure> {
+    let entity = args.entity();
+    let removed = args.delete.iter().map(|key| (key.as_str(), None));
+    let set = args.set.iter().map(|(key, value)| (key.as_str(), Some(*value)));
+    let changes: Vec<_> = removed.chain(set).collect();
+
+    if entity.is_empty() || changes.is_empty() {
+        let hint =
+            "For example: ottla quota alter --client importer --set producer_byte_rate=1000000";
+        let message = "missing arguments: specify --user, --client or --ip, and --set or --delete";
+        return Err(Failure::new(Exit::Usage, message).with_hint(hint));
+    }
+
+    let altered = create_admin(connection)?.alter_client_quotas(&entity, &changes).await;
+    let Err(error) = altered else { return Ok(()) };
+
+    let unknown_key = changes.iter().map(|(key, _)| *key).find(|key| !QUOTA_KEYS.contains(key));
+    let Some(key) = unknown_key else { return Err(explain_rejection(error, args)) };
+
+    let hint = format!("Valid quotas: {}.", QUOTA_KEYS.join(", "));
+    Err(with_suggestion(key, QUOTA_KEYS.into_iter(), Failure::from(error).with_hint(hint)))
+}
+
+async fn show_usage(http: &HttpArgs, terminal: Terminal) -> Result<(), Failure> {
+    let response = http.send("/quotas", None).await?;
+    let mut usages: Vec<QuotaUsage> = serde_json::from_slice(&response).map_err(|error| {
+        Failure::new(Exit::Failed, format!("failed to parse the quota usage: {error}"))
+    })?;
+
+    let used_share = |usage: &QuotaUsage| usage.rate / usage.limit;
+    usages.sort_by(|one, other| used_share(other).total_cmp(&used_share(one)));
+    terminal.print_rows(usages, "No client with a quota is active on this node.")
 }
 
 /// Rewrites the controller's errors about IP quotas to say which argument is wrong; Kafka's messages do not.

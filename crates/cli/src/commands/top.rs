@@ -1,7 +1,7 @@
 //! `ottla top`: the topics, partitions and clients with the most traffic on a node.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::Args;
@@ -158,23 +158,6 @@ fn build_report(
         value(after).saturating_sub(value(before)) / seconds.max(1)
     };
 
-    let all = |kinds: &[CounterKind], traffic: &dyn Fn(&str) -> Traffic| {
-        let mut names: Vec<_> =
-            after.keys().filter(|(kind, _)| kinds.contains(kind)).map(|(_, name)| name).collect();
-        names.sort_unstable();
-        names.dedup();
-
-        let weight = |it: &Traffic| {
-            let bytes = it.bytes_in.unwrap_or_default() + it.bytes_out.unwrap_or_default();
-            (bytes, it.records.unwrap_or_default())
-        };
-        let mut all: Vec<_> = names.into_iter().map(|name| traffic(name)).collect();
-        all.retain(|it| weight(it) != (0, 0));
-        all.sort_by_key(|it| Reverse(weight(it)));
-        all.truncate(limit);
-        all
-    };
-
     let client = |name: &str| Traffic {
         name: name.to_owned(),
         records: None,
@@ -193,11 +176,33 @@ fn build_report(
         ..Traffic::default()
     };
 
+    let topics = names_with(after, &[CounterKind::TopicIn, CounterKind::TopicOut]);
+    let partitions = names_with(after, &[CounterKind::Partition]);
+    let clients = names_with(after, &[CounterKind::ClientIn, CounterKind::ClientOut]);
+
     TopReport {
-        topics: all(&[CounterKind::TopicIn, CounterKind::TopicOut], &topic),
-        partitions: all(&[CounterKind::Partition], &partition),
-        clients: all(&[CounterKind::ClientIn, CounterKind::ClientOut], &client),
+        topics: busiest(topics.into_iter().map(topic), limit),
+        partitions: busiest(partitions.into_iter().map(partition), limit),
+        clients: busiest(clients.into_iter().map(client), limit),
     }
+}
+
+/// The names that have a counter of one of these kinds.
+fn names_with<'a>(counts: &'a CounterSnapshot, kinds: &[CounterKind]) -> BTreeSet<&'a str> {
+    counts.keys().filter(|(kind, _)| kinds.contains(kind)).map(|(_, name)| name.as_str()).collect()
+}
+
+/// The first `limit` rows with any traffic, by bytes and then by records.
+fn busiest(rows: impl Iterator<Item = Traffic>, limit: usize) -> Vec<Traffic> {
+    let weight = |row: &Traffic| {
+        let bytes = row.bytes_in.unwrap_or_default() + row.bytes_out.unwrap_or_default();
+        (bytes, row.records.unwrap_or_default())
+    };
+
+    let mut rows: Vec<_> = rows.filter(|row| weight(row) != (0, 0)).collect();
+    rows.sort_by_key(|row| Reverse(weight(row)));
+    rows.truncate(limit);
+    rows
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use ottla_admin::topics::require_topic;
 use ottla_admin::{Exit, Failure};
 use ottla_cli_support::leader_requests::list_offsets;
-use ottla_client::{Client, ConsumedRecord, OffsetSpec, TopicMetadata};
+use ottla_client::{Admin, Client, ConsumedRecord, OffsetSpec, TopicMetadata};
 use ottla_types::{Offset, PartitionIndex, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -108,7 +108,7 @@ struct Cursor {
 }
 
 /// Where a live tail continues.
-#[derive(Default, Deserialize, Serialize)]
+#[derive(Deserialize, Serialize)]
 struct Ends {
     topic_id: String,
     offsets: BTreeMap<u32, u64>,
@@ -130,35 +130,16 @@ pub(super) async fn scan(
     let (cursor, ends) = match &request.from {
         Start::Cursor(text) => (parse_cursor(text, &topic)?, None),
         _ => {
-            topic.partitions.retain(|it| request.partition.is_none_or(|index| it.index.0 == index));
-            if topic.partitions.is_empty() {
-                return Err(Failure::new(Exit::NotFound, "the topic has no such partition").into());
-            }
-            let (mut cursor, ends) =
-                find_ranges(admin.client(), &topic, &request, &mut warnings).await?;
-
-            // The partitions that are read up to their end, where an open transaction can hide records.
-            let mut read_to_end = ends.offsets.clone();
-            if let Some(until) = request.until {
-                Box::pin(shorten_ranges(console, &client, &topic, until, &mut cursor.ranges)).await;
-
-                for range in &cursor.ranges {
-                    if read_to_end.get(&range.partition).is_some_and(|end| range.end < *end) {
-                        read_to_end.remove(&range.partition);
-                    }
-                }
-                cursor.ranges.retain(|range| range.len() > 0);
-            }
-            if request.committed && request.output != Output::Preview {
-                warnings.extend(Box::pin(describe_unstable(&client, &topic, &read_to_end)).await);
-            }
+            let (cursor, ends) =
+                start_scan(console, &admin, &client, &mut topic, &request, &mut warnings).await?;
             (cursor, Some(json!(ends).to_string()))
         }
     };
-    let length = |ranges: &[Range]| ranges.iter().map(Range::len).fold(0, u64::saturating_add);
+
     let Cursor { topic_id, is_tail, direction, ranges } = cursor;
     let _permit = console.scans.acquire().await;
-    let before = length(&ranges);
+    let before = count_offsets(&ranges);
+
     let scan = Scan {
         client: &client,
         limiter: &console.scans,
@@ -175,7 +156,8 @@ pub(super) async fn scan(
     };
     let page = scan.run(direction, ranges).await?;
     warnings.extend(page.warnings);
-    let remaining = length(&page.ranges);
+
+    let remaining = count_offsets(&page.ranges);
     let cursor = (remaining > 0)
         .then(|| json!(Cursor { topic_id, is_tail, direction, ranges: page.ranges }).to_string());
     Ok(json!({
@@ -190,6 +172,45 @@ pub(super) async fn scan(
     }))
 }
 
+/// Finds the ranges of a new scan. Leaves only the requested partitions in `topic`.
+async fn start_scan(
+    console: &Console,
+    admin: &Admin,
+    reader: &Client,
+    topic: &mut TopicMetadata,
+    request: &ScanRequest,
+    warnings: &mut Vec<String>,
+) -> Result<(Cursor, Ends), ApiError> {
+    topic.partitions.retain(|it| request.partition.is_none_or(|index| it.index.0 == index));
+    if topic.partitions.is_empty() {
+        return Err(Failure::new(Exit::NotFound, "the topic has no such partition").into());
+    }
+
+    let (mut cursor, ends) = find_ranges(admin.client(), topic, request, warnings).await?;
+
+    // The partitions that are read up to their end, where an open transaction can hide records.
+    let mut read_to_end = ends.offsets.clone();
+    if let Some(until) = request.until {
+        Box::pin(shorten_ranges(console, reader, topic, until, &mut cursor.ranges)).await;
+
+        for range in &cursor.ranges {
+            if read_to_end.get(&range.partition).is_some_and(|end| range.end < *end) {
+                read_to_end.remove(&range.partition);
+            }
+        }
+        cursor.ranges.retain(|range| range.len() > 0);
+    }
+
+    if request.committed && request.output != Output::Preview {
+        warnings.extend(Box::pin(describe_unstable(reader, topic, &read_to_end)).await);
+    }
+    Ok((cursor, ends))
+}
+
+fn count_offsets(ranges: &[Range]) -> u64 {
+    ranges.iter().map(Range::len).fold(0, u64::saturating_add)
+}
+
 fn parse_cursor(text: &str, topic: &TopicMetadata) -> Result<Cursor, ApiError> {
     let cursor: Cursor = parse_position(text)?;
 
@@ -202,6 +223,12 @@ fn parse_cursor(text: &str, topic: &TopicMetadata) -> Result<Cursor, ApiError> {
         return Err(invalid_position());
     }
     Ok(cursor)
+}
+
+/// Where a live tail continues. Empty if the topic has been deleted and created again.
+fn parse_previous_ends(text: &str, topic_id: &str) -> Result<BTreeMap<u32, u64>, ApiError> {
+    let previous: Ends = parse_position(text)?;
+    Ok(if previous.topic_id == topic_id { previous.offsets } else { BTreeMap::new() })
 }
 
 fn invalid_position() -> ApiError {
@@ -237,12 +264,16 @@ async fn find_ranges(
         _ => (Direction::Forward, OffsetSpec::Earliest),
     };
 
-    let previous: Option<Ends> =
-        if let Start::Since(text) = &request.from { Some(parse_position(text)?) } else { None };
     let topic_id = topic.id.to_string();
-    let is_tail = previous.is_some();
-    let mut ends = previous.filter(|it| it.topic_id == topic_id).unwrap_or_default().offsets;
-    let lowest = if let Start::Offset(text) = &request.from { parse_offset(text)?.0 } else { 0 };
+    let is_tail = matches!(request.from, Start::Since(_));
+    let mut ends = match &request.from {
+        Start::Since(text) => parse_previous_ends(text, &topic_id)?,
+        _ => BTreeMap::new(),
+    };
+    let lowest = match &request.from {
+        Start::Offset(text) => parse_offset(text)?.0,
+        _ => 0,
+    };
 
     let topics = std::slice::from_ref(topic);
     let (starts, latest) = tokio::join!(
@@ -266,9 +297,11 @@ async fn find_ranges(
 
         // An end offset decreases if the log is truncated. The tail then continues from there.
         let previous_end = ends.insert(index.0, end).unwrap_or(0);
-        let start =
-            offset_of(&starts, &topic.name, index).unwrap_or(end).max(lowest).max(previous_end);
-        ranges.extend((start < end).then(|| Range::new(index, start, end)));
+        let requested_start = offset_of(&starts, &topic.name, index).unwrap_or(end).max(lowest);
+        let start = requested_start.max(previous_end);
+        if start < end {
+            ranges.push(Range::new(index, start, end));
+        }
     }
     warnings.extend(describe_unavailable(&unavailable, topic.partitions.len())?);
 

@@ -252,13 +252,8 @@ impl Parser<'_> {
     }
 
     fn field_and_operator(&mut self) -> Result<Option<(Field, &'static str)>, String> {
-        let mut is_quoted = false;
-        let end = self.rest.find(|c: char| {
-            is_quoted ^= c == '"';
-            !is_quoted && (c.is_whitespace() || "=!<>:~()".contains(c))
-        });
-        let (name, after) = self.rest.split_at(end.unwrap_or(self.rest.len()));
-        let after = after.trim_start();
+        let (name, after_name) = self.rest.split_at(field_name_len(self.rest));
+        let after = after_name.trim_start();
         let Some(operator) = OPERATORS.into_iter().find(|it| after.starts_with(it)) else {
             return Ok(None);
         };
@@ -272,17 +267,14 @@ impl Parser<'_> {
                 path.trim_start_matches(['.', '[', '"']).trim_end_matches([']', '"']).to_owned(),
             )),
             "offset" | "partition" | "timestamp"
-                if ![":", "="].contains(&operator)
-                    || self.rest.get(name.len()..).is_some_and(|it| it.starts_with(" =")) =>
+                if ![":", "="].contains(&operator) || after_name.starts_with(" =") =>
             {
                 return Err(format!(
                     "select by {name} with Start and Partition, or did you mean value.{name}?"
                 ));
             }
             // With spaces around it, the operator was not meant as text.
-            _ if self.rest.get(name.len()..).is_some_and(|it| it.starts_with(' '))
-                && operator != ":" =>
-            {
+            _ if after_name.starts_with(' ') && operator != ":" => {
                 return Err(format!("{name} is not a field; did you mean value.{name}?"));
             }
             _ => return Ok(None),
@@ -344,6 +336,19 @@ impl Parser<'_> {
     fn symbol(&mut self, symbol: &str) -> bool {
         self.rest.strip_prefix(symbol).map(|rest| self.rest = rest.trim_start()).is_some()
     }
+}
+
+/// The length of `text` up to the first space, operator or parenthesis outside double quotes.
+fn field_name_len(text: &str) -> usize {
+    let mut is_quoted = false;
+    for (at, c) in text.char_indices() {
+        if c == '"' {
+            is_quoted = !is_quoted;
+        } else if !is_quoted && (c.is_whitespace() || "=!<>:~()".contains(c)) {
+            return at;
+        }
+    }
+    text.len()
 }
 
 fn compile(builder: &mut RegexBuilder, size_max: usize) -> Result<Regex, String> {

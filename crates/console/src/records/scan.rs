@@ -11,6 +11,7 @@ use serde_json::Value;
 use tokio::task::coop::consume_budget;
 use tokio::time::Instant;
 
+use super::decode::Decoded;
 use super::fetch::{FETCH_BYTES_MIN, Fetched, fetch};
 use super::merge::{Chunk, Match, Merge};
 use super::{BatchInfo, Column, Decoder, Direction, Filter, Order, Output, Range, ScanLimiter};
@@ -228,25 +229,25 @@ impl Scan<'_> {
         range: Range,
         page: &mut Page,
     ) -> Result<Chunk<Value>, Interruption> {
-        let window = if range.window == 0 { FIRST_WINDOW } else { range.window }.min(range.len());
+        let wanted_window = if range.window == 0 { FIRST_WINDOW } else { range.window };
+        let window = wanted_window.min(range.len());
+        let can_shrink = window > 1;
+
         let mut read = Read::new(range.end - window, range.end);
-        let extension = match self.filter {
-            _ if window == 1 => 0,
-            Some(_) => window.saturating_mul(16).min(WINDOW_EXTENSION_MAX),
-            None => self.limit as u64,
-        };
-        let mut floor = read.start.saturating_sub(extension).max(range.start);
+        let mut floor = read.start.saturating_sub(self.window_extension(window)).max(range.start);
         let mut max_bytes = fetch_bytes(window);
 
+        // Makes no progress, so that the next read tries again with a smaller window.
         let smaller = Chunk {
             reached: range.end,
             matches: Vec::new(),
             last_timestamp: None,
             window: window.div_ceil(8),
         };
+
         let first = read.next;
         while read.next < read.end {
-            if read.is_over_budget() && window > 1 {
+            if read.is_over_budget() && can_shrink {
                 return Ok(smaller);
             }
 
@@ -259,7 +260,7 @@ impl Scan<'_> {
 
             // An entry that cannot be parsed must not take the valid records after it along.
             match self.scan_batches(fetched?, &mut read, Some(floor), page).await {
-                Err(_) if window > 1 => return Ok(smaller),
+                Err(_) if can_shrink => return Ok(smaller),
                 other => other?,
             }
             if read.next == before && (window == 1 || !read.is_over_budget()) {
@@ -271,7 +272,8 @@ impl Scan<'_> {
         }
 
         // The next window, with its extension, must fit in the budget.
-        let is_fast = read.decode_time * if window == 1 { 64 } else { 8 } < DECODE_TIME;
+        let time_factor = if window == 1 { 64 } else { 8 };
+        let is_fast = read.decode_time * time_factor < DECODE_TIME;
         let is_small =
             is_fast && read.decoded_bytes < PAGE_BYTES / 4 && read.matches.len() < self.limit;
         Ok(Chunk {
@@ -280,6 +282,17 @@ impl Scan<'_> {
             matches: read.matches.into_iter().rev().collect(),
             window: if is_small { window.saturating_mul(4) } else { window },
         })
+    }
+
+    /// How many offsets before its window a backward read may take from the first batch.
+    fn window_extension(&self, window: u64) -> u64 {
+        if window == 1 {
+            0
+        } else if self.filter.is_some() {
+            window.saturating_mul(16).min(WINDOW_EXTENSION_MAX)
+        } else {
+            self.limit as u64
+        }
     }
 
     async fn fetch(
@@ -384,23 +397,23 @@ impl Scan<'_> {
         let offset = record.offset.0;
         let timestamp = record.timestamp.0;
         let started_at = Instant::now();
+
         read.next = offset + 1;
-        read.timestamps = Some((read.timestamps.map_or(timestamp, |(first, _)| first), timestamp));
+        let first_timestamp = read.timestamps.map_or(timestamp, |(first, _)| first);
+        read.timestamps = Some((first_timestamp, timestamp));
         if self.until.is_some_and(|until| timestamp > until) {
             return;
         }
 
         let decoded = self.decoder.decode(record).await;
-        let headers = record.headers.iter().flat_map(|(name, value)| value.iter().chain([name]));
-        let parts =
-            [&decoded.key.content, &decoded.value.content].into_iter().flatten().chain(headers);
-        read.decoded_bytes +=
-            parts.map(|it| it.len()).sum::<usize>() + size_of_val(&*record.headers);
+        read.decoded_bytes += decoded_size(record, &decoded);
+
         if self.filter.as_ref().is_some_and(|filter| filter.truncates(&decoded)) {
             page.warn(
                 "the regular expression searched only the first 1 MiB of larger records".to_owned(),
             );
         }
+
         if self.filter.as_ref().is_none_or(|filter| filter.matches(record, &decoded)) {
             match self.output.render(record, &decoded, batch, &self.columns) {
                 Ok((item, size)) => {
@@ -431,6 +444,15 @@ impl Scan<'_> {
             read.timestamps = read.timestamps.map(|(_, last)| (oldest.timestamp, last));
         }
     }
+}
+
+/// The bytes that the decoded key, the decoded value and the headers take in memory.
+fn decoded_size(record: &ConsumedRecord, decoded: &Decoded) -> usize {
+    let payloads = [&decoded.key.content, &decoded.value.content].into_iter().flatten();
+    let headers = record.headers.iter().flat_map(|(name, value)| value.iter().chain([name]));
+
+    let content_bytes: usize = payloads.chain(headers).map(|part| part.len()).sum();
+    content_bytes + size_of_val(&*record.headers)
 }
 
 fn is_transient(error: &ClientError) -> bool {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Fill, Layout, ROUNDS_MAX};
+use super::{Fill, Layout, Location, ROUNDS_MAX};
 
 /// Two bins are even if they differ by at most a tenth of the larger, or by at most `GAP_BYTES_MIN`.
 const TOLERANCE_DIVISOR: u64 = 10;
@@ -27,6 +27,13 @@ struct Exchange {
 }
 
 const ANY_GROUP: usize = usize::MAX;
+
+/// A replica that the light bin gives in return, and its place in the heavy bin.
+struct Return {
+    slot: usize,
+    bytes: u64,
+    destination: Location,
+}
 
 impl Layout {
     /// Returns whether any replica moved.
@@ -82,6 +89,8 @@ impl Layout {
     fn exchange(&mut self, heavy: usize, light: usize, mean: u64, only_copied: bool) -> bool {
         let high = self.bins[heavy].bytes;
         let low = self.bins[light].bytes;
+
+        // If one bin is already near the mean, the two meet halfway instead.
         let to_mean = high.saturating_sub(mean).min(mean.saturating_sub(low));
         let wanted_bytes = if to_mean < (high - low) / 8 { (high - low) / 2 } else { to_mean };
 
@@ -115,6 +124,7 @@ impl Layout {
             }
         }
 
+        // Overshoot only if nothing else has moved.
         while let Some(slot) = too_large.pop()
             && exchange.wanted_bytes == wanted_bytes
         {
@@ -152,35 +162,43 @@ impl Layout {
         let same_group = self.nearest_returns(exchange, self.items[item].group, ideal_bytes);
         let any_group =
             may_leave_group.then(|| self.nearest_returns(exchange, ANY_GROUP, ideal_bytes));
-        let swaps =
-            same_group.into_iter().chain(any_group.into_iter().flatten()).flatten().filter_map(
-                |other| {
-                    let location = self.find_space(self.slots[other].item, heavy, Fill::Normal)?;
-                    Some((self.item_of(other).bytes, Some((other, location))))
-                },
-            );
+        let nearest = same_group.into_iter().chain(any_group.unwrap_or_default()).flatten();
+        let returns = nearest.filter_map(|slot| {
+            let destination = self.find_space(self.slots[slot].item, heavy, Fill::Normal)?;
+            Some(Return { slot, bytes: self.item_of(slot).bytes, destination })
+        });
 
+        // The option `None` is the move without a return.
         let may_go_alone = may_leave_group && self.bins[light].replicas < self.bins[heavy].replicas;
-        let gap = self.bins[heavy].bytes.saturating_sub(self.bins[light].bytes);
-        let options =
-            may_go_alone.then_some((0, None)).into_iter().chain(swaps).filter(|(returned, _)| {
-                let net = bytes.saturating_sub(*returned);
-                let gain = net.min(gap.saturating_sub(net));
-                self.gain_min(heavy, light) <= gain && bytes + returned <= gain * COPY_RATIO_MAX
-            });
-        let Some((returned, other)) =
-            options.min_by_key(|(returned, _)| returned.abs_diff(ideal_bytes))
-        else {
-            return;
-        };
+        let options = may_go_alone.then_some(None).into_iter().chain(returns.map(Some));
+        let returned_bytes = |option: &Option<Return>| option.as_ref().map_or(0, |it| it.bytes);
+        let best = options
+            .filter(|option| self.is_worth_copying(heavy, light, bytes, returned_bytes(option)))
+            .min_by_key(|option| returned_bytes(option).abs_diff(ideal_bytes));
+        let Some(best) = best else { return };
 
         self.relocate(slot, Some(destination));
-        if let Some((other, location)) = other {
-            exchange.returns.remove(&(self.item_of(other).group, returned, other));
-            exchange.returns.remove(&(ANY_GROUP, returned, other));
-            self.relocate(other, Some(location));
+        if let Some(other) = &best {
+            exchange.returns.remove(&(self.item_of(other.slot).group, other.bytes, other.slot));
+            exchange.returns.remove(&(ANY_GROUP, other.bytes, other.slot));
+            self.relocate(other.slot, Some(other.destination));
         }
-        exchange.wanted_bytes = wanted_bytes.saturating_sub(bytes - returned);
+        exchange.wanted_bytes = wanted_bytes.saturating_sub(bytes - returned_bytes(&best));
+    }
+
+    fn is_worth_copying(
+        &self,
+        heavy: usize,
+        light: usize,
+        sent_bytes: u64,
+        returned_bytes: u64,
+    ) -> bool {
+        let gap = self.bins[heavy].bytes.saturating_sub(self.bins[light].bytes);
+        let net = sent_bytes.saturating_sub(returned_bytes);
+
+        // Beyond half of the gap, a transfer overshoots and gains less.
+        let gain = net.min(gap.saturating_sub(net));
+        gain >= self.gain_min(heavy, light) && sent_bytes + returned_bytes <= gain * COPY_RATIO_MAX
     }
 
     /// The returns in `group` that are just below and just above this size.

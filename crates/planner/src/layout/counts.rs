@@ -18,6 +18,15 @@ enum Search {
     NothingForRack,
 }
 
+/// Compared in the order of the fields; the cheapest replica moves.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct MoveCost {
+    /// One bit for each drawback, with the worst in the highest bit.
+    drawbacks: u8,
+    bytes: u64,
+    slot: usize,
+}
+
 impl Layout {
     /// Returns whether any replica moved.
     pub(super) fn balance_counts(&mut self) -> bool {
@@ -57,33 +66,19 @@ impl Layout {
 
     fn find_replica(&self, from: usize, to: usize, turn: usize) -> Search {
         let source = &self.bins[from];
-        let destination = &self.bins[to];
         if self.find_disk(0, to, Fill::Normal).is_none() {
             return Search::NothingForBin;
         }
-
-        let gap = source.replicas - destination.replicas;
-        // Replicas of this size close the gap in bytes together with the gap in counts.
-        let ideal_bytes = source.bytes.saturating_sub(destination.bytes) / gap as u64;
-        let cost = |replica: &Movable| {
-            let surplus = self.group_surplus(replica.group, from, to);
-            // Whether the group is already more even between the two bins than the replicas as a whole.
-            let is_ahead = surplus * self.slots.len() < self.groups[replica.group].slots * gap;
-            // Taking replicas from the fuller disks saves moves between the disks later.
-            let disk = source.disks.get(replica.disk as usize);
-            let is_on_emptier_disk =
-                disk.is_some_and(|it| it.replicas * source.disks.len() < source.replicas);
-            let drawbacks = [!replica.is_copied, surplus == 1, is_ahead, is_on_emptier_disk];
-            let rank = drawbacks.into_iter().fold(0, |rank, it| 2 * rank + u8::from(it));
-            // Copying has a cost too, so a huge replica does not move if a small one evens out the bytes as well.
-            let bytes_cost = replica.bytes.abs_diff(ideal_bytes) + replica.bytes / COPY_RATIO_MAX;
-            (surplus > 0).then_some((rank, bytes_cost, replica.slot))
-        };
 
         let may_leave = |at: usize| self.may_change_rack(&source.movable[at], from, to);
         if !scattered(source.movable.len(), turn).any(may_leave) {
             return Search::NothingForRack;
         }
+
+        let destination = &self.bins[to];
+        let gap = source.replicas - destination.replicas;
+        // Replicas of this size close the gap in bytes together with the gap in counts.
+        let ideal_bytes = source.bytes.saturating_sub(destination.bytes) / gap as u64;
 
         let sample_size = (SAMPLE_BUDGET / self.slots.len()).clamp(SAMPLE_SIZES.0, SAMPLE_SIZES.1);
         let mut positions = scattered(source.movable.len(), turn);
@@ -95,9 +90,12 @@ impl Layout {
                 return Search::NothingForBin;
             }
 
-            let mut costs = Vec::from_iter(sample.into_iter().filter_map(|it| cost(&it)));
+            let costs =
+                sample.iter().filter_map(|replica| self.move_cost(replica, from, to, ideal_bytes));
+            let mut costs = Vec::from_iter(costs);
             costs.sort_unstable();
-            for (.., slot) in costs {
+
+            for MoveCost { slot, .. } in costs {
                 let item = self.slots[slot].item;
                 if !self.holds(to, item)
                     && self.keeps_racks(item, from, to)
@@ -107,5 +105,37 @@ impl Layout {
                 }
             }
         }
+    }
+
+    /// `None` if the move would make the replica's group less even.
+    fn move_cost(
+        &self,
+        replica: &Movable,
+        from: usize,
+        to: usize,
+        ideal_bytes: u64,
+    ) -> Option<MoveCost> {
+        let surplus = self.group_surplus(replica.group, from, to);
+        if surplus == 0 {
+            return None;
+        }
+
+        // Whether the group is already more even between the two bins than the replicas as a whole.
+        let source = &self.bins[from];
+        let gap = source.replicas - self.bins[to].replicas;
+        let is_ahead = surplus * self.slots.len() < self.groups[replica.group].slots * gap;
+
+        // Taking replicas from the fuller disks saves moves between the disks later.
+        let disk = source.disks.get(replica.disk as usize);
+        let is_on_emptier_disk =
+            disk.is_some_and(|it| it.replicas * source.disks.len() < source.replicas);
+
+        let drawbacks = [!replica.is_copied, surplus == 1, is_ahead, is_on_emptier_disk];
+        Some(MoveCost {
+            drawbacks: drawbacks.into_iter().fold(0, |bits, it| 2 * bits + u8::from(it)),
+            // Copying has a cost too, so a huge replica does not move if a small one evens out the bytes as well.
+            bytes: replica.bytes.abs_diff(ideal_bytes) + replica.bytes / COPY_RATIO_MAX,
+            slot: replica.slot,
+        })
     }
 }

@@ -14,6 +14,16 @@ pub(crate) struct Requirement<'a> {
     pub(crate) is_undesirable: &'a dyn Fn(usize) -> bool,
 }
 
+/// What speaks against a bin for a new replica. Compared in the order of the fields; the default has no drawback.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Drawbacks {
+    replicas_in_rack: usize,
+    is_undesirable: bool,
+    exceeds_normal_fill: bool,
+    /// By how many replicas the bin would exceed its fair share of the group.
+    group_excess: usize,
+}
+
 impl Layout {
     /// Changes an item as little as the requirement allows. After an error, the item is unchanged.
     pub(crate) fn require(&mut self, item: usize, rule: &Requirement<'_>) -> Result<(), Obstacle> {
@@ -42,9 +52,8 @@ impl Layout {
             }
 
             let Some(to) = self.choose(item, Fill::Maximum, |_| true, rule.is_undesirable) else {
-                let has_candidate = self.by_load.iter().any(|entry| !self.holds(entry.2, item));
-                slots.clone().for_each(|slot| self.relocate(slot, None));
-                slots.for_each(|slot| self.relocate(slot, self.slots[slot].origin));
+                let has_candidate = self.by_load.iter().any(|&(_, _, bin)| !self.holds(bin, item));
+                self.restore_origins(item);
                 return Err(if has_candidate {
                     Obstacle::NoSpace
                 } else {
@@ -56,6 +65,16 @@ impl Layout {
 
         assert_eq!(self.locations(item).count(), rule.factor, "wrong replication factor");
         Ok(())
+    }
+
+    fn restore_origins(&mut self, item: usize) {
+        let slots = self.items[item].slots.clone();
+        for slot in slots.clone() {
+            self.relocate(slot, None);
+        }
+        for slot in slots {
+            self.relocate(slot, self.slots[slot].origin);
+        }
     }
 
     /// Moves replicas off each disk that is above the threshold, until it is below the normal limit. `lagging` has,
@@ -153,21 +172,23 @@ impl Layout {
             if self.holds(bin, item) || !is_allowed(bin) {
                 continue;
             }
-            let in_rack = self.replicas_in_rack(item, self.bins[bin].rack);
-            if best.is_some_and(|(least, _)| least <= (in_rack, false, false, 0)) {
+
+            let replicas_in_rack = self.replicas_in_rack(item, self.bins[bin].rack);
+            let best_case = Drawbacks { replicas_in_rack, ..Drawbacks::default() };
+            if best.is_some_and(|(least, _)| least <= best_case) {
                 continue;
             }
 
             let normal = self.find_space(item, bin, Fill::Normal);
             let Some(to) = normal.or_else(|| self.find_space(item, bin, fill)) else { continue };
-            let drawbacks = (
-                in_rack,
-                self.bins[bin].role == Role::Reserve || is_undesirable(bin),
-                normal.is_none(),
-                (group.count(bin) + 1).saturating_sub(fair_share),
-            );
+            let drawbacks = Drawbacks {
+                replicas_in_rack,
+                is_undesirable: self.bins[bin].role == Role::Reserve || is_undesirable(bin),
+                exceeds_normal_fill: normal.is_none(),
+                group_excess: (group.count(bin) + 1).saturating_sub(fair_share),
+            };
 
-            if drawbacks == (0, false, false, 0) {
+            if drawbacks == Drawbacks::default() {
                 return Some(to);
             }
             if best.is_none_or(|(least, _)| drawbacks < least) {

@@ -32,10 +32,8 @@ pub(super) async fn select(
         .collect();
     let narrowed: Vec<_> = all.iter().flat_map(|acl| narrow(acl, &names)).collect();
     let is_whole_cluster = options.topics.is_empty() && !options.read_only && !names.is_empty();
-    if !is_whole_cluster
-        && !names.is_empty()
-        && all.iter().any(|acl| acl.resource_type != ResourceType::Topic)
-    {
+    let has_other_acls = all.iter().any(|acl| acl.resource_type != ResourceType::Topic);
+    if !is_whole_cluster && !names.is_empty() && has_other_acls {
         reporter.info("only the ACLs on these topics are restored, not those on groups, transactional ids or the cluster");
     }
     let mut selected = if is_whole_cluster { all } else { narrowed.clone() };
@@ -51,31 +49,52 @@ pub(super) async fn select(
         }
     };
 
-    // An earlier command may have copied them. They are not deleted, because they may also be this cluster's own.
     let narrowed: HashSet<_> = narrowed.into_iter().collect();
+    warn_of_unknown_acls(&current, &narrowed, &names, reporter);
+    warn_of_narrowed_copies(&current, &narrowed, &selected, reporter);
+
+    selected.retain(|acl| !current.contains(acl));
+    Ok(selected)
+}
+
+/// Warns of this cluster's ACLs on the topics in `names` that are not in the backup. An earlier command may have copied
+/// them. They are not deleted, because they may also be this cluster's own.
+fn warn_of_unknown_acls(
+    current: &HashSet<Acl>,
+    narrowed: &HashSet<Acl>,
+    names: &BTreeSet<&str>,
+    reporter: &dyn Reporter,
+) {
     let is_on_topic = |acl: &&Acl| {
         (acl.resource_type, acl.pattern_type) == (ResourceType::Topic, PatternType::Literal)
             && names.contains(acl.resource_name.as_str())
     };
     let unknown: BTreeSet<_> = current
-        .difference(&narrowed)
+        .difference(narrowed)
         .filter(is_on_topic)
         .map(|acl| (&acl.resource_name, acl.principal.to_string()))
         .collect();
+
     for (topic, principal) in unknown {
         reporter.warn(&format!("{principal} has an ACL on topic {topic} that is not in the backup; revoke it if the other cluster has done so"));
     }
+}
 
+/// Warns of this cluster's ACLs that match the backup only in its narrowed form, which is not what is being restored.
+fn warn_of_narrowed_copies(
+    current: &HashSet<Acl>,
+    narrowed: &HashSet<Acl>,
+    selected: &[Acl],
+    reporter: &dyn Reporter,
+) {
     let restored: HashSet<_> = selected.iter().collect();
-    let copies = current.intersection(&narrowed).filter(|acl| !restored.contains(acl));
+    let copies = current.intersection(narrowed).filter(|acl| !restored.contains(acl));
     let copies: BTreeSet<_> =
         copies.map(|acl| (&acl.resource_name, acl.principal.to_string())).collect();
+
     for (topic, principal) in copies {
         reporter.warn(&format!("{principal} has an ACL on topic {topic} that repeats a prefixed or wildcard one; revoke it, or it stays in force when that one is revoked"));
     }
-
-    selected.retain(|acl| !current.contains(acl));
-    Ok(selected)
 }
 
 fn decode(saved: &AclBackup) -> Option<Acl> {

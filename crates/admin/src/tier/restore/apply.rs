@@ -30,62 +30,42 @@ pub(super) async fn run(
     plan: &Plan,
     reporter: &dyn Reporter,
 ) -> Result<Exit, Failure> {
-    let mut exit = Exit::Ok;
     // First, so that no topic exists without its ACLs.
     for acls in plan.acls.chunks(ACLS_PER_REQUEST) {
-        admin
-            .create_acls(acls)
-            .await?
-            .into_iter()
-            .collect::<Result<(), _>>()
-            .map_err(ClientError::from)?;
+        for result in admin.create_acls(acls).await? {
+            result.map_err(ClientError::from)?;
+        }
     }
 
     create_topics(admin, plan, false).await?;
-    let (topics, ends) = wait_for_imports(admin, plan, reporter).await?;
+    let (topics, imported_ends) = wait_for_imports(admin, plan, reporter).await?;
     for topic in plan.topics.iter().filter(|it| it.is_imported()) {
-        move_log_starts(admin, topic, &ends).await?;
+        move_log_starts(admin, topic, &imported_ends).await?;
     }
 
     let starts = Offsets::look_up(admin, &topics, OffsetSpec::Earliest).await;
     let ends = Offsets::look_up(admin, &topics, OffsetSpec::Latest).await;
-    for topic in plan.topics.iter().filter(|it| it.action == RestoreAction::Restore) {
-        let is_cut = |index: &&PartitionIndex| {
-            starts
-                .get(&topic.new.name, **index)
-                .is_ok_and(|it| Some(topic.offsets(**index).start) < it)
-        };
-        if topic.unfinished.is_some()
-            && let Some(index) = topic.imports.keys().find(is_cut)
-        {
+    let restored = || plan.topics.iter().filter(|it| it.action == RestoreAction::Restore);
+
+    let mut exit = Exit::Ok;
+    for topic in restored().filter(|topic| topic.unfinished.is_some()) {
+        if let Some(index) = find_late_start(topic, &starts) {
             reporter.warn(&format!("{}-{index} starts later than the bucket does; to get the earlier records, delete the topic and restore it again", topic.new.name));
             exit = Exit::PartialFailure;
         }
     }
 
-    let skipped = plan
-        .topics
-        .iter()
-        .filter(|it| it.action == RestoreAction::Skip)
-        .map(|it| it.new.name.as_str())
-        .collect();
-    let mut lowered = 0;
-    for (id, group) in &plan.groups {
-        let restored = restore_group(admin, id, group, &skipped, &starts, &ends).await;
-        lowered += usize::from(restored.map_err(|failure| {
-            failure.with_hint(format!("Stop the members of group {id}, and repeat the command."))
-        })?);
-    }
-    if lowered > 0 {
-        reporter.warn(&format!(
-            "{} had read records that are lost, and will continue at the end of the restored ones",
-            pluralize(lowered, "group")
-        ));
-    }
-
-    make_writable(admin, plan.topics.iter().filter(|it| it.action == RestoreAction::Restore))
-        .await?;
+    restore_groups(admin, plan, &starts, &ends, reporter).await?;
+    make_writable(admin, restored()).await?;
     Ok(exit)
+}
+
+/// The first imported partition whose log starts later here than in the source.
+fn find_late_start(topic: &TopicPlan, starts: &Offsets) -> Option<PartitionIndex> {
+    topic.imports.keys().copied().find(|index| {
+        let start = starts.get(&topic.new.name, *index).ok().flatten();
+        start.is_some_and(|start| start > topic.offsets(*index).start)
+    })
 }
 
 /// Moves the log start offsets to the source's. On a read-only topic, DeleteRecords also moves the end if necessary.
@@ -168,28 +148,29 @@ pub(super) async fn create_topics(
     validate_only: bool,
 ) -> Result<(), Failure> {
     let mut batches = Vec::<Vec<NewTopic>>::new();
-    let mut partitions = 0;
+    let mut partitions_in_batch = 0;
     for topic in plan.topics.iter().filter(|it| it.action != RestoreAction::Skip) {
+        if let Some(old) = &topic.unfinished {
+            update_topic(admin, &topic.new, old, validate_only).await?;
+            continue;
+        }
+
         let count = topic.new.partitions.unwrap_or_default();
-        match (&topic.unfinished, batches.last_mut()) {
-            (Some(old), _) => update_topic(admin, &topic.new, old, validate_only).await?,
-            (None, Some(batch)) if partitions + count <= PARTITIONS_PER_REQUEST => {
+        match batches.last_mut() {
+            Some(batch) if partitions_in_batch + count <= PARTITIONS_PER_REQUEST => {
                 batch.push(topic.new.clone());
-                partitions += count;
+                partitions_in_batch += count;
             }
-            (None, _) => {
+            _ => {
                 batches.push(vec![topic.new.clone()]);
-                partitions = count;
+                partitions_in_batch = count;
             }
         }
     }
 
     for batch in batches {
-        let Some(error) =
-            admin.create_topics(&batch, validate_only).await?.into_iter().find_map(Result::err)
-        else {
-            continue;
-        };
+        let results = admin.create_topics(&batch, validate_only).await?;
+        let Some(error) = results.into_iter().find_map(Result::err) else { continue };
 
         let is_about_replicas = error.code == ErrorCode::InvalidReplicationFactor;
         let failure = Failure::from(ClientError::from(error));
@@ -213,8 +194,9 @@ async fn wait_for_imports(
     let total = partitions().count();
     let progress = reporter.start(Task::Import, total as u64);
 
-    let mut fewest = total;
-    let mut progressed = Instant::now();
+    let timeout = admin.client().options().api_timeout.max(Duration::from_secs(60));
+    let mut fewest_pending = total;
+    let mut last_progress = Instant::now();
     loop {
         let mut topics = admin.client().metadata(None, false).await?.topics;
         topics.retain(|topic| {
@@ -222,13 +204,9 @@ async fn wait_for_imports(
         });
         let ends = Offsets::look_up(admin, &topics, OffsetSpec::Latest).await;
 
-        let is_pending = |topic: &TopicPlan, index: PartitionIndex| {
-            let expected =
-                topic.imports.get(&index).map_or(Offset::ZERO, |import| import.end.offset());
-            ends.get(&topic.new.name, index).ok().flatten() < Some(expected)
-        };
-        let pending: Vec<_> =
-            partitions().filter(|&(topic, index)| is_pending(topic, index)).collect();
+        let pending: Vec<_> = partitions()
+            .filter(|&(topic, index)| !is_import_complete(topic, index, &ends))
+            .collect();
         progress.set((total - pending.len()) as u64);
 
         let Some((topic, index)) = pending.first() else {
@@ -236,12 +214,11 @@ async fn wait_for_imports(
             return Ok((topics, ends));
         };
 
-        if pending.len() < fewest {
-            fewest = pending.len();
-            progressed = Instant::now();
+        if pending.len() < fewest_pending {
+            fewest_pending = pending.len();
+            last_progress = Instant::now();
         }
-        if admin.client().options().api_timeout.max(Duration::from_secs(60)) < progressed.elapsed()
-        {
+        if last_progress.elapsed() > timeout {
             let text = format!(
                 "timed out waiting for the import of {}, such as {}-{index}",
                 pluralize(pending.len(), "partition"),
@@ -255,6 +232,46 @@ async fn wait_for_imports(
     }
 }
 
+fn is_import_complete(topic: &TopicPlan, index: PartitionIndex, ends: &Offsets) -> bool {
+    let expected = topic.imports.get(&index).map_or(Offset::ZERO, |import| import.end.offset());
+    let end = ends.get(&topic.new.name, index).ok().flatten();
+    end.is_some_and(|end| end >= expected)
+}
+
+async fn restore_groups(
+    admin: &Admin,
+    plan: &Plan,
+    starts: &Offsets,
+    ends: &Offsets,
+    reporter: &dyn Reporter,
+) -> Result<(), Failure> {
+    let skipped_topics = plan
+        .topics
+        .iter()
+        .filter(|it| it.action == RestoreAction::Skip)
+        .map(|it| it.new.name.as_str())
+        .collect();
+
+    let mut lowered: usize = 0;
+    for (id, group) in &plan.groups {
+        let result = restore_group(admin, id, group, &skipped_topics, starts, ends).await;
+        let is_lowered = result.map_err(|failure| {
+            failure.with_hint(format!("Stop the members of group {id}, and repeat the command."))
+        })?;
+        if is_lowered {
+            lowered += 1;
+        }
+    }
+
+    if lowered > 0 {
+        reporter.warn(&format!(
+            "{} had read records that are lost, and will continue at the end of the restored ones",
+            pluralize(lowered, "group")
+        ));
+    }
+    Ok(())
+}
+
 /// Commits the offsets that the group does not have in this cluster, and returns whether one was beyond the end.
 async fn restore_group(
     admin: &Admin,
@@ -264,24 +281,15 @@ async fn restore_group(
     starts: &Offsets,
     ends: &Offsets,
 ) -> Result<bool, Failure> {
-    let current: Result<BTreeSet<_>, _> = match group.is_share_group {
-        true => admin.share_group_offsets(id).await.map(|it| it.into_keys().collect()),
-        false => admin.group_offsets(id).await.map(|it| it.into_keys().collect()),
-    };
-    let current = current.or_else(|error| {
-        if error.code() == Some(ErrorCode::GroupIdNotFound) {
-            Ok(Default::default())
-        } else {
-            Err(error)
-        }
-    })?;
+    let current = fetch_committed_partitions(admin, id, group).await?;
 
     let mut offsets = BTreeMap::new();
     let mut is_lowered = false;
     for (topic, partitions) in &group.offsets {
-        for (index, offset) in
-            partitions.iter().map(|(index, offset)| (PartitionIndex(*index), Offset(*offset)))
-        {
+        for (index, offset) in partitions {
+            let index = PartitionIndex(*index);
+            let offset = Offset(*offset);
+
             // An offset of the source means nothing in a topic that has other records.
             let is_unrelated = skipped.contains(topic.as_str())
                 && ends.get(topic, index) != Ok(Some(Offset::ZERO));
@@ -302,12 +310,34 @@ async fn restore_group(
         }
     }
 
-    match (offsets.is_empty(), group.is_share_group) {
-        (true, _) => {}
-        (false, true) => admin.alter_share_group_offsets(id, &offsets).await?,
-        (false, false) => admin.alter_group_offsets(id, &offsets).await?,
+    if offsets.is_empty() {
+        return Ok(is_lowered);
+    }
+
+    if group.is_share_group {
+        admin.alter_share_group_offsets(id, &offsets).await?;
+    } else {
+        admin.alter_group_offsets(id, &offsets).await?;
     }
     Ok(is_lowered)
+}
+
+/// The partitions for which the group has an offset in this cluster.
+async fn fetch_committed_partitions(
+    admin: &Admin,
+    id: &str,
+    group: &GroupBackup,
+) -> Result<BTreeSet<(String, PartitionIndex)>, ClientError> {
+    let partitions = if group.is_share_group {
+        admin.share_group_offsets(id).await.map(|offsets| offsets.into_keys().collect())
+    } else {
+        admin.group_offsets(id).await.map(|offsets| offsets.into_keys().collect())
+    };
+
+    match partitions {
+        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok(BTreeSet::new()),
+        result => result,
+    }
 }
 
 /// Returns once every broker knows it, because a producer does not retry the rejection of a read-only topic.

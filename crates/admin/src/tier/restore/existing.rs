@@ -31,8 +31,8 @@ pub(super) async fn find_unfinished(
     catalog: &Catalog,
 ) -> Result<Option<Unfinished>, Failure> {
     let name = &topic.name;
-    let id = TopicId(topic.id);
-    let configs = overrides(admin, &topic.name).await?;
+    let configs = overrides(admin, name).await?;
+
     if let Some(source) = TopicTieringConfig::sources(&configs).last() {
         reject_own_records(admin, topic, catalog).await?;
         if Some(source) == directories.last() {
@@ -48,27 +48,18 @@ pub(super) async fn find_unfinished(
             .with_hint("Delete it, which deletes no object, and repeat the command."));
     }
 
-    let partitions = topic.partitions.iter().filter_map(|it| {
-        let partition =
-            TopicIdPartition::new(id, TopicPartition::new(TopicName::parse(name).ok()?, it.index));
-        Some((partition, catalog.segments((id, it.index))))
-    });
-    let partitions: Vec<_> = partitions.collect();
-    let imported = source_directories(
-        &store.layout,
-        partitions.iter().map(|(partition, segments)| (partition, &**segments)),
-    );
+    let imported = imported_directories(topic, store, catalog);
     if planned.imports.is_empty() || imported.iter().any(|it| directories.contains(it)) {
         return Ok(None);
     }
 
     // The imported segments may have expired since.
     let starts = Offsets::look_up(admin, std::slice::from_ref(topic), OffsetSpec::Earliest).await;
-    if planned
-        .imports
-        .iter()
-        .all(|(index, import)| Some(import.end.offset()) <= starts.get(name, *index).ok().flatten())
-    {
+    let have_expired = planned.imports.iter().all(|(index, import)| {
+        let start = starts.get(name, *index).ok().flatten();
+        start.is_some_and(|start| start >= import.end.offset())
+    });
+    if have_expired {
         return Ok(None);
     }
 
@@ -76,6 +67,21 @@ pub(super) async fn find_unfinished(
     Err(Failure::new(Exit::Conflict, text).with_hint(
         "Name only the other topics, or delete this one if a client has created it automatically.",
     ))
+}
+
+/// The directories from which the catalog has imported segments of this topic.
+fn imported_directories(topic: &TopicMetadata, store: &Store, catalog: &Catalog) -> Vec<String> {
+    let id = TopicId(topic.id);
+    let partitions = topic.partitions.iter().filter_map(|it| {
+        let name = TopicPartition::new(TopicName::parse(&topic.name).ok()?, it.index);
+        Some((TopicIdPartition::new(id, name), catalog.segments((id, it.index))))
+    });
+    let partitions: Vec<_> = partitions.collect();
+
+    source_directories(
+        &store.layout,
+        partitions.iter().map(|(partition, segments)| (partition, &**segments)),
+    )
 }
 
 /// A quorum recovery can make a restored topic read-only again. Repeating its restore would delete the new records.

@@ -82,10 +82,12 @@ impl Plan {
 
         let mut topics = Vec::new();
         for (name, saved) in &backup.topics {
-            let action = match (saved.directories.is_empty(), options.read_only) {
-                (true, _) => RestoreAction::CreateEmpty,
-                (false, true) => RestoreAction::ReadOnly,
-                (false, false) => RestoreAction::Restore,
+            let action = if saved.directories.is_empty() {
+                RestoreAction::CreateEmpty
+            } else if options.read_only {
+                RestoreAction::ReadOnly
+            } else {
+                RestoreAction::Restore
             };
             let imports = imports.remove(name.as_str()).unwrap_or_default();
             let log_starts = saved.log_starts.clone();
@@ -107,8 +109,9 @@ impl Plan {
                     catalog,
                 )
                 .await?;
-                topic.action =
-                    if topic.unfinished.is_some() { action } else { RestoreAction::Skip };
+                if topic.unfinished.is_none() {
+                    topic.action = RestoreAction::Skip;
+                }
             }
             topics.push(topic);
         }
@@ -163,28 +166,26 @@ fn new_topic(
 
     // These name the other cluster's brokers.
     configs.retain(|key, _| !key.ends_with(".replication.throttled.replicas"));
-    if let (Some(_), false) = (
-        options.configs.iter().find(|(key, _)| key == TopicTieringConfig::SOURCE),
-        saved.directories.is_empty(),
-    ) {
+
+    if is_tiered && options.configs.iter().any(|(key, _)| key == TopicTieringConfig::SOURCE) {
         return Err(Failure::usage("ottla.tier.source cannot be overridden; use --from"));
     }
     configs.extend(options.configs.iter().cloned());
+
     if let Some(directory) = saved.directories.iter().find(|it| it.contains(',')) {
         return Err(Failure::usage(format!(
             "cannot restore from {directory}, because its key prefix contains a comma"
         )));
     }
-    if !saved.directories.is_empty() {
+    if is_tiered {
         configs.insert(TopicTieringConfig::SOURCE.to_owned(), saved.directories.join(","));
     }
+
+    let replication_factor = options.replication_factor.unwrap_or(saved.replication_factor);
     Ok(NewTopic {
         name: name.to_owned(),
         partitions: Some(saved.partitions),
-        replication_factor: options
-            .replication_factor
-            .or(Some(saved.replication_factor))
-            .filter(|factor| *factor > 0),
+        replication_factor: (replication_factor > 0).then_some(replication_factor),
         assignment: Vec::new(),
         configs: configs.into_iter().collect(),
     })

@@ -23,10 +23,10 @@ pub(super) async fn scan<'a>(
         let topic_name = TopicName::parse(name).map_err(|error| {
             Failure::new(Exit::Failed, format!("the backup is corrupt: {error}"))
         })?;
+
+        let listed = topic.directories.iter().filter_map(|it| source.listing.manifests.get(it));
         let mut keys: BTreeMap<_, Vec<String>> = BTreeMap::new();
-        for (index, found) in
-            topic.directories.iter().filter_map(|it| source.listing.manifests.get(it)).flatten()
-        {
+        for (index, found) in listed.flatten() {
             keys.entry(*index).or_default().extend_from_slice(found);
         }
 
@@ -36,11 +36,8 @@ pub(super) async fn scan<'a>(
                 TopicPartition::new(topic_name.clone(), index),
             );
             scans.push(async move {
-                (
-                    name.as_str(),
-                    index,
-                    scan_partition(store, &partition, &topic.directories, &keys).await,
-                )
+                let scanned = scan_partition(store, &partition, &topic.directories, &keys).await;
+                (name.as_str(), index, scanned)
             });
         }
     }
@@ -49,20 +46,24 @@ pub(super) async fn scan<'a>(
     let mut scans = stream::iter(scans).buffer_unordered(CONCURRENT_SCANS);
     let mut imports = BTreeMap::<_, BTreeMap<_, _>>::new();
     while let Some((name, index, scanned)) = scans.next().await {
-        let import = scanned.map_err(|error| {
-            let hint = match &error {
-                ReadError::Store(error @ StoreError::Failed(_)) => return store_failure(error),
-                ReadError::KeyUnavailable { .. } => "Add the other cluster's key pairs to rsm.config.encryption.*, in this file and on all brokers.",
-                _ => "If the segment is lost, move its .rsm-manifest object away, and restore without it.",
-            };
-            Failure::new(Exit::Failed, format!("cannot restore {name}-{index}: {error}")).with_hint(hint)
-        })?;
+        let import = scanned.map_err(|error| scan_failure(name, index, &error))?;
         imports.entry(name).or_default().extend(import.map(|import| (index, import)));
         progress.advance(1);
     }
 
     progress.finish();
     Ok(imports)
+}
+
+fn scan_failure(name: &str, index: PartitionIndex, error: &ReadError) -> Failure {
+    let hint = match error {
+        ReadError::Store(error @ StoreError::Failed(_)) => return store_failure(error),
+        ReadError::KeyUnavailable { .. } => {
+            "Add the other cluster's key pairs to rsm.config.encryption.*, in this file and on all brokers."
+        }
+        _ => "If the segment is lost, move its .rsm-manifest object away, and restore without it.",
+    };
+    Failure::new(Exit::Failed, format!("cannot restore {name}-{index}: {error}")).with_hint(hint)
 }
 
 async fn scan_partition(

@@ -72,9 +72,10 @@ impl Source {
         }
 
         let mut listing = Listing::default();
-        let listed = prefix.clone();
+        let listed_prefix = prefix.clone();
         listing.add(store, &prefix).await?;
         let Listing { manifests, others: keys } = &listing;
+
         // As in ottla.tier.url, the slash after a prefix is optional.
         if keys.iter().chain(manifests.keys()).any(|key| key.starts_with(&format!("{prefix}/"))) {
             prefix.push('/');
@@ -84,55 +85,30 @@ impl Source {
         let (own_backups, backups): (Vec<_>, Vec<_>) =
             backups.partition(|(id, _)| own.contains(id));
         let mut backup = choose_backup(store, &backups, options.backup.as_deref()).await?;
-        backup
-            .iter_mut()
-            .flat_map(|it| &mut it.topics)
-            .for_each(|(name, topic)| rebase(name, topic, &prefix));
+        if let Some(backup) = &mut backup {
+            for (name, topic) in &mut backup.topics {
+                rebase(name, topic, &prefix);
+            }
+        }
 
-        let known: BTreeSet<_> = backup
-            .iter()
-            .flat_map(|it| it.topics.values())
-            .flat_map(|it| &it.directories)
-            .collect();
-        let others = manifests.keys().filter(|directory| !known.contains(directory)).filter_map(
-            |directory| {
-                let (name, id) = split_directory(directory.strip_prefix(&prefix)?)?;
-                (TopicName::parse(name).is_ok() && name != METADATA_TOPIC && !own.contains(&id))
-                    .then_some((name, directory.as_str()))
-            },
-        );
-        let others: Vec<_> = others.collect();
-
+        let others = directories_without_backup(manifests, backup.as_ref(), &prefix, own);
         if backup.is_none() && others.is_empty() {
-            let hint = match own_backups.is_empty() {
-                true => {
-                    "Check the bucket in the file, and give the path of the other cluster's ottla.tier.url with --from."
-                }
-                false => {
-                    "This prefix belongs to the cluster that you are connected to, whose deleted topics cannot be restored. Select the new cluster with -b, or another prefix with --from."
-                }
+            let hint = if own_backups.is_empty() {
+                "Check the bucket in the file, and give the path of the other cluster's ottla.tier.url with --from."
+            } else {
+                "This prefix belongs to the cluster that you are connected to, whose deleted topics cannot be restored. Select the new cluster with -b, or another prefix with --from."
             };
-            return Err(Failure::new(
-                Exit::NotFound,
-                format!("the bucket has nothing of another cluster under the prefix {prefix:?}"),
-            )
-            .with_hint(hint));
+            let text =
+                format!("the bucket has nothing of another cluster under the prefix {prefix:?}");
+            return Err(Failure::new(Exit::NotFound, text).with_hint(hint));
         }
 
-        let backup =
-            select_topics(backup.clone(), &others, &prefix, manifests, &options.topics, reporter)?;
-        // A read-only topic in the other cluster may refer to this cluster's objects.
-        let is_own = |it: &String| split_directory(it).is_some_and(|(_, id)| own.contains(&id));
-        if let Some((name, _)) =
-            backup.topics.iter().find(|(_, topic)| topic.directories.iter().any(is_own))
-        {
-            let text = format!("topic {name} in the backup refers to this cluster's own objects");
-            let hint = "A cluster deletes the objects of its deleted topics, so those cannot be restored. Name only the other topics.";
-            return Err(Failure::new(Exit::Conflict, text).with_hint(hint));
-        }
+        let backup = select_topics(backup, &others, &prefix, manifests, &options.topics, reporter)?;
+        reject_own_objects(&backup, own)?;
 
         let mut source = Self { backup, listing };
-        source.complete(store, &listed, options, reporter).await.map(|()| source)
+        source.complete(store, &listed_prefix, options, reporter).await?;
+        Ok(source)
     }
 
     /// Lists the directories that do not start with `listed`, and adapts the topics to their objects.
@@ -160,12 +136,14 @@ impl Source {
                 if !directory.starts_with(listed) {
                     self.listing.add(store, &format!("{directory}/")).await?;
                 }
-                match self.listing.manifests.get(directory).and_then(|it| it.keys().last()) {
+
+                let is_newest = at + 1 == topic.directories.len();
+                let last_partition =
+                    self.listing.manifests.get(directory).and_then(|it| it.keys().last());
+                match last_partition {
                     // Partitions may have been added after the backup.
-                    Some(last) if at + 1 == topic.directories.len() => {
-                        topic.partitions = topic.partitions.max(last.0 + 1)
-                    }
-                    None if at + 1 < topic.directories.len() => reporter.warn(&format!(
+                    Some(last) if is_newest => topic.partitions = topic.partitions.max(last.0 + 1),
+                    None if !is_newest => reporter.warn(&format!(
                         "{directory} had the oldest segments of a topic, but has none now"
                     )),
                     _ => {}
@@ -200,20 +178,60 @@ fn rebase(name: &str, topic: &mut TopicBackup, prefix: &str) {
     }
 }
 
+/// The directories of other clusters' topics that the backup does not know, each after its topic's name.
+fn directories_without_backup<'a>(
+    manifests: &'a Manifests,
+    backup: Option<&Backup>,
+    prefix: &str,
+    own: &BTreeSet<TopicId>,
+) -> Vec<(&'a str, &'a str)> {
+    let topics = backup.iter().flat_map(|backup| backup.topics.values());
+    let known: BTreeSet<_> = topics.flat_map(|topic| &topic.directories).collect();
+
+    let mut found = Vec::new();
+    for directory in manifests.keys().filter(|directory| !known.contains(directory)) {
+        let Some((name, id)) = directory.strip_prefix(prefix).and_then(split_directory) else {
+            continue;
+        };
+        if TopicName::parse(name).is_ok() && name != METADATA_TOPIC && !own.contains(&id) {
+            found.push((name, directory.as_str()));
+        }
+    }
+    found
+}
+
+/// A read-only topic in the other cluster may refer to this cluster's objects.
+fn reject_own_objects(backup: &Backup, own: &BTreeSet<TopicId>) -> Result<(), Failure> {
+    let is_own =
+        |directory: &String| split_directory(directory).is_some_and(|(_, id)| own.contains(&id));
+
+    for (name, topic) in &backup.topics {
+        if topic.directories.iter().any(is_own) {
+            let text = format!("topic {name} in the backup refers to this cluster's own objects");
+            let hint = "A cluster deletes the objects of its deleted topics, so those cannot be restored. Name only the other topics.";
+            return Err(Failure::new(Exit::Conflict, text).with_hint(hint));
+        }
+    }
+    Ok(())
+}
+
 async fn choose_backup(
     store: &Store,
     backups: &[(TopicId, &String)],
     wanted: Option<&str>,
 ) -> Result<Option<Backup>, Failure> {
-    let mut found = Vec::new();
     let is_wanted = |id: &TopicId| wanted == Some(&id.to_string());
     let has_wanted = backups.iter().any(|(id, _)| is_wanted(id));
+
+    // Without a match, all backups are read, so that the error can list them.
+    let mut found = Vec::new();
     for (id, key) in backups.iter().filter(|(id, _)| !has_wanted || is_wanted(id)) {
         let object = store.bucket.get(key, None).await.map_err(|error| store_failure(&error))?;
         found.push((id, key, Backup::decode(&object)));
     }
 
-    if found.len() <= 1 && has_wanted == wanted.is_some() {
+    let is_wanted_missing = wanted.is_some() && !has_wanted;
+    if found.len() <= 1 && !is_wanted_missing {
         let Some((_, key, backup)) = found.pop() else { return Ok(None) };
         let hint = "Bring back an earlier version of the object, or move it away to restore only the records.";
         return backup.map(Some).map_err(|reason| {

@@ -57,19 +57,13 @@ impl Standalone {
         }
 
         let lookup = Lookup { admin, partitions: &assigned, terminal };
-        let starts = match (&range.start, &range.end) {
-            // These are looked up while polling, so that a partition without a leader does not delay the others.
-            (Position::Earliest, None) => Err(OffsetSpec::Earliest),
-            (Position::Latest, None) => Err(OffsetSpec::Latest),
-            (Position::Time(time), None) => Err(OffsetSpec::At(time.timestamp(terminal))),
-            (start, _) => Ok(lookup.start_offsets(start).await?),
-        };
-        match starts {
-            Ok(starts) => {
-                starts.iter().for_each(|((topic, index), at)| consumer.assign(topic, *index, *at))
+        if let Some(spec) = deferred_start(range, terminal) {
+            for (topic, index) in &assigned {
+                consumer.assign_from(topic, *index, spec);
             }
-            Err(spec) => {
-                assigned.iter().for_each(|(topic, index)| consumer.assign_from(topic, *index, spec))
+        } else {
+            for ((topic, index), offset) in &lookup.start_offsets(&range.start).await? {
+                consumer.assign(topic, *index, *offset);
             }
         }
 
@@ -187,6 +181,20 @@ impl Standalone {
         }
         self.assigned = current;
         Ok(())
+    }
+}
+
+/// The start, if it can be looked up while polling, so that a partition without a leader does not delay the others.
+fn deferred_start(range: &OffsetRange, terminal: Terminal) -> Option<OffsetSpec> {
+    if range.end.is_some() {
+        return None;
+    }
+
+    match &range.start {
+        Position::Earliest => Some(OffsetSpec::Earliest),
+        Position::Latest => Some(OffsetSpec::Latest),
+        Position::Time(time) => Some(OffsetSpec::At(time.timestamp(terminal))),
+        _ => None,
     }
 }
 
