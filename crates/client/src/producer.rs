@@ -313,12 +313,14 @@ impl Producer {
 
         let mut state = shared.state();
         let fixed = route.fixed_partition(partition, record);
-        let last = route.queues.get(fixed.unwrap_or(route.sticky)).copied().flatten();
-        let open = last.filter(|queue| state.queue(*queue).has_room(bytes));
-        let queue = match open {
+        let current_queue = route.queues.get(fixed.unwrap_or(route.sticky)).copied().flatten();
+        let queue_with_room = current_queue.filter(|queue| state.queue(*queue).has_room(bytes));
+        let queue = match queue_with_room {
             Some(queue) => queue,
             None => {
-                last.into_iter().for_each(|last| state.queue(last).close_batch());
+                if let Some(full) = current_queue {
+                    state.queue(full).close_batch();
+                }
                 route.refresh(&shared.client, &mut state);
                 let index = route
                     .fixed_partition(partition, record)
@@ -333,7 +335,7 @@ impl Producer {
 
         self.bytes_since_yield += bytes;
         self.transaction.mark_ongoing();
-        if open.is_none() {
+        if queue_with_room.is_none() {
             shared.wake_sender.notify_one();
         }
 

@@ -154,6 +154,7 @@ impl GroupShard {
                     group.on_session_timeout(fx, now, &member);
                 } else {
                     fx.history.record(now, &group, GroupChange::Silent(member.clone()));
+                    // The group has only one type; the calls for the other types do nothing.
                     self.expire_share_member(now, &group, &member);
                     self.fence_streams_member(now, &group, &member, None);
                     self.fence_consumers(now, &group, &BTreeSet::from([member]), None);
@@ -222,18 +223,25 @@ impl GroupShard {
         };
 
         for (_, group) in self.groups.all() {
-            let group = match group {
-                Group::Classic(group) => group,
+            match group {
+                Group::Classic(group) => {
+                    stats.members += group.members().len();
+                    match group.state() {
+                        State::Empty => stats.groups_empty += 1,
+                        State::PreparingRebalance(_) => stats.groups_preparing_rebalance += 1,
+                        State::CompletingRebalance => stats.groups_completing_rebalance += 1,
+                        State::Stable => stats.groups_stable += 1,
+                        State::Dead => {}
+                    }
+                }
                 Group::Consumer(group) => {
                     stats.members += group.members().len();
                     stats.count_consumer_group(group.state());
-                    continue;
                 }
                 Group::Share(group) => {
                     stats.members += group.members.len();
                     stats.share_groups_empty += usize::from(group.is_empty());
                     stats.share_groups_stable += usize::from(!group.is_empty());
-                    continue;
                 }
                 Group::Streams(group) => {
                     stats.members += group.members.len();
@@ -242,17 +250,7 @@ impl GroupShard {
                     {
                         *count += usize::from(*name == state);
                     }
-                    continue;
                 }
-            };
-
-            stats.members += group.members().len();
-            match group.state() {
-                State::Empty => stats.groups_empty += 1,
-                State::PreparingRebalance(_) => stats.groups_preparing_rebalance += 1,
-                State::CompletingRebalance => stats.groups_completing_rebalance += 1,
-                State::Stable => stats.groups_stable += 1,
-                State::Dead => {}
             }
         }
 

@@ -566,20 +566,21 @@ impl<S: Service> Connection<S> {
             }
 
             let now = Instant::now();
-            let mut next = deadline;
-            if deadline <= now {
-                // A throttled connection is never idle. One with a pending request is idle only if the peer has stopped
-                // reading responses.
-                if holds_memory {
-                    return Poll::Ready(CloseReason::Stalled);
-                }
-                if self.throttle.is_none() && (self.slots.is_empty() || !self.output.is_empty()) {
-                    return Poll::Ready(CloseReason::Idle);
-                }
-                self.last_progress = now;
-                next = now + timeout;
+            if now < deadline {
+                self.timer.as_mut().reset(deadline);
+                continue;
             }
-            self.timer.as_mut().reset(next);
+
+            if holds_memory {
+                return Poll::Ready(CloseReason::Stalled);
+            }
+            // A throttled connection is never idle. One with a pending request is idle only if the peer has stopped
+            // reading responses.
+            if self.throttle.is_none() && (self.slots.is_empty() || !self.output.is_empty()) {
+                return Poll::Ready(CloseReason::Idle);
+            }
+            self.last_progress = now;
+            self.timer.as_mut().reset(now + timeout);
         }
     }
 }

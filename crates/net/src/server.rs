@@ -457,18 +457,7 @@ impl<S: Service> Acceptor<S> {
         let admission = match self.open.admit(id, self.index, group, ip).await {
             Ok(admission) => admission,
             Err(delay) => {
-                NetStats::add(&self.shared.stats.refused, 1);
-                tracing::debug!(listener = %self.listener.name, %peer, "rejected connection: per-IP connection limit or creation rate exceeded");
-                // Delay the close, because the client would otherwise reconnect immediately. Each delayed close holds a
-                // file descriptor, so their number is limited.
-                if !delay.is_zero()
-                    && let Ok(permit) = Arc::clone(&self.open.delayed_closes).try_acquire_owned()
-                {
-                    tokio::spawn(async move {
-                        tokio::time::sleep(delay).await;
-                        drop((stream, permit));
-                    });
-                }
+                self.reject(stream, peer, delay);
                 return;
             }
         };
@@ -522,6 +511,23 @@ impl<S: Service> Acceptor<S> {
         });
 
         self.open.attach_task(id, task);
+    }
+
+    /// Closes a connection that exceeds a per-IP limit.
+    fn reject(&self, stream: TcpStream, peer: SocketAddr, delay: Duration) {
+        NetStats::add(&self.shared.stats.refused, 1);
+        tracing::debug!(listener = %self.listener.name, %peer, "rejected connection: per-IP connection limit or creation rate exceeded");
+
+        // Delay the close, because the client would otherwise reconnect immediately. Each delayed close holds a
+        // file descriptor, so their number is limited.
+        if !delay.is_zero()
+            && let Ok(permit) = Arc::clone(&self.open.delayed_closes).try_acquire_owned()
+        {
+            tokio::spawn(async move {
+                tokio::time::sleep(delay).await;
+                drop((stream, permit));
+            });
+        }
     }
 }
 

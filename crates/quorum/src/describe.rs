@@ -154,10 +154,9 @@ impl Quorum {
             peer(key, id)
         });
 
-        let learners = self.raw.raft.prs().conf().to_conf_state();
-        let learners = learners.get_learners().iter().copied().filter_map(RaftId::from_wire);
-        let learners = learners.filter_map(|id| Some(peer(self.peer_key(id)?, id)));
-        let mut learners: Vec<ReplicaView> = learners.collect();
+        let conf = self.raw.raft.prs().conf().to_conf_state();
+        let learner_ids = conf.get_learners().iter().copied().filter_map(RaftId::from_wire);
+        let learners = learner_ids.filter_map(|id| Some(peer(self.peer_key(id)?, id))).collect();
 
         let live = self.observers.seen.iter();
         let live =
@@ -169,22 +168,12 @@ impl Quorum {
             last_caught_up: seen.last_caught_up.map(wall),
         });
 
-        // A node can be both, if it has changed its roles. A learner remains for minutes after its last response.
-        let mut others = Vec::new();
-        for observer in observers {
-            match learners.iter_mut().find(|learner| learner.key == observer.key) {
-                Some(learner) if observer.last_fetch > learner.last_fetch => *learner = observer,
-                Some(_) => {}
-                None => others.push(observer),
-            }
-        }
-
         Some(QuorumView {
             leader: self.config.own.node,
             epoch: leading.epoch,
             high_watermark: self.log_end,
             voters: voters.collect(),
-            observers: [learners, others].concat(),
+            observers: merge_observers(learners, observers),
         })
     }
 
@@ -220,4 +209,21 @@ impl Quorum {
             wal_bytes: self.wal_bytes,
         }
     }
+}
+
+/// Lists the learners, then the other observers. A node that is both is shown as of its most recent fetch.
+fn merge_observers(
+    mut learners: Vec<ReplicaView>,
+    observers: impl Iterator<Item = ReplicaView>,
+) -> Vec<ReplicaView> {
+    // A node can be both, if it has changed its roles. A learner remains for minutes after its last response.
+    let mut others = Vec::new();
+    for observer in observers {
+        match learners.iter_mut().find(|learner| learner.key == observer.key) {
+            Some(learner) if observer.last_fetch > learner.last_fetch => *learner = observer,
+            Some(_) => {}
+            None => others.push(observer),
+        }
+    }
+    [learners, others].concat()
 }

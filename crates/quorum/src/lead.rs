@@ -175,7 +175,10 @@ impl Quorum {
             voters_to_write: voters_to_write.as_ref().map(|voters| (KRaftVersion::Dynamic, voters)),
         };
         let batch = start.build();
-        let end = base_offset.plus(if voters_to_write.is_some() { 3 } else { 1 });
+
+        // The batch has a LeaderChange record, and with a voter set also KRaftVersion and KRaftVoters records.
+        let record_count = if voters_to_write.is_some() { 3 } else { 1 };
+        let end = base_offset.plus(record_count);
         self.propose_batch(EntryKind::Batch, &batch, end).expect("no other proposal is pending");
     }
 

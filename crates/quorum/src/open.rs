@@ -57,7 +57,8 @@ impl DiskContents {
         let resumed =
             resume_from_state_file(state, Some(read_wal(wal)?), &with_snapshot_epoch(self), None)?;
         // A write-ahead log that does not match the metadata log is obsolete.
-        let Ok(OpenedState { mut entries, applied, install: None, .. }) = resumed else {
+        let Resumption::Resumed(opened) = resumed else { return Ok(Vec::new()) };
+        let OpenedState { mut entries, applied, install: None, .. } = *opened else {
             return Ok(Vec::new());
         };
         entries.retain(|entry| entry.index > applied.index && !entry.batch.is_empty());
@@ -76,8 +77,8 @@ impl DiskContents {
         let mut truncated = Self::default();
         truncated.log.end = start;
 
-        matches!(resume_from_state_file(state, Some(wal), &truncated, Some(epoch)), Ok(Ok(_)))
-            .then_some(start)
+        let resumed = resume_from_state_file(state, Some(wal), &truncated, Some(epoch));
+        matches!(resumed, Ok(Resumption::Resumed(_))).then_some(start)
     }
 
     // The snapshots that end beyond the log, newest first.
@@ -244,8 +245,10 @@ pub(crate) fn open(
         Some(state) => {
             let epoch = quorum_state.as_ref().map(|state| state.epoch);
             match resume_from_state_file(state.clone(), wal, disk, epoch)? {
-                Ok(opened) => OpenedState { voters: voters_from(&opened.control), ..opened },
-                Err(evidence) => adopt_directory(
+                Resumption::Resumed(opened) => {
+                    OpenedState { voters: voters_from(&opened.control), ..*opened }
+                }
+                Resumption::ForeignWrites { evidence } => adopt_directory(
                     state,
                     disk,
                     quorum_state.as_ref(),
@@ -384,72 +387,79 @@ fn adopt_directory(
     Ok(OpenedState { install, adopted: true, ..opened })
 }
 
-// Returns `Ok(Err(evidence))` if the files show that another implementation has written to the directory.
+enum Resumption {
+    Resumed(Box<OpenedState>),
+    /// The files show that another implementation has written to the directory.
+    ForeignWrites {
+        evidence: String,
+    },
+}
+
 fn resume_from_state_file(
     state: StateFile,
     wal: Option<WalContents>,
     disk: &DiskContents,
     quorum_epoch: Option<LeaderEpoch>,
-) -> Result<Result<OpenedState, String>, OpenError> {
+) -> Result<Resumption, OpenError> {
     let trimmed = state.trimmed;
     // Ignore a write-ahead log of another generation. A crash between writing the state file and writing the new
     // write-ahead log leaves the obsolete one, or none.
     let valid = wal.filter(|wal| wal.generation == state.generation);
-    let missing = valid.is_none();
+    let is_missing = valid.is_none();
     let WalContents { mut entries, last_write, torn, .. } = valid.unwrap_or_default();
+    let write_wal = torn || is_missing;
     entries.retain(|entry| entry.index > trimmed.index);
 
-    if let Some(first) = entries
-        .first()
-        .filter(|first| first.index != trimmed.index + 1 || first.base != trimmed.end)
+    if let Some(first) = entries.first()
+        && (first.index != trimmed.index + 1 || first.base != trimmed.end)
     {
         return Err(OpenError::WalStart { first: first.index, expected: trimmed.index + 1 });
     }
 
     let newest = disk.log.last_epoch.max(quorum_epoch);
     if let Some(newer) = newest.filter(|epoch| u64::from(epoch.0) > state.term) {
-        return Ok(Err(format!("epoch {newer} is newer than Ottla's term {}", state.term)));
+        let evidence = format!("epoch {newer} is newer than Ottla's term {}", state.term);
+        return Ok(Resumption::ForeignWrites { evidence });
     }
 
     let log = disk.log;
     if let Some((id, control, point)) = snapshot_to_reinstall(disk, trimmed, &entries) {
         let opened = initial_state(state, entries, point, VoterSet::default(), control);
-        let write_wal = torn || missing;
-        return Ok(Ok(OpenedState {
-            last_write,
-            write_state: false,
-            write_wal,
-            install: Some(id),
-            ..opened
-        }));
+        let opened =
+            OpenedState { last_write, write_state: false, write_wal, install: Some(id), ..opened };
+        return Ok(Resumption::Resumed(Box::new(opened)));
     }
 
     if log.end < trimmed.end {
         return Err(OpenError::LogBehind { end: log.end, synced: trimmed.end });
     }
 
-    let applied = if log.end == trimmed.end {
-        log.last_epoch.is_none_or(|e| Some(e) == trimmed.epoch).then_some(trimmed)
-    } else {
-        let last = entries.iter().find(|e| e.end == log.end && !e.batch.is_empty());
-        let matching = last.filter(|entry| Some(entry.epoch()) == log.last_epoch);
-        matching.map(|e| LogPoint {
-            index: e.index,
-            term: e.term,
-            end: e.end,
-            epoch: Some(e.epoch()),
-        })
-    };
-    let Some(applied) = applied else {
-        let end = log.end;
-        let epoch = log.last_epoch;
-        return Ok(Err(format!(
+    let Some(applied) = find_log_end(log, trimmed, &entries) else {
+        let LogEnds { end, last_epoch: epoch, .. } = log;
+        let evidence = format!(
             "the log ends at offset {end} in epoch {epoch:?}, which matches no write-ahead log entry"
-        )));
+        );
+        return Ok(Resumption::ForeignWrites { evidence });
     };
 
     let opened = initial_state(state, entries, applied, VoterSet::default(), &disk.control);
-    Ok(Ok(OpenedState { last_write, write_state: false, write_wal: torn || missing, ..opened }))
+    let opened = OpenedState { last_write, write_state: false, write_wal, ..opened };
+    Ok(Resumption::Resumed(Box::new(opened)))
+}
+
+/// The trim point or the entry at which the metadata log ends; `None` if none has the log's end offset and epoch.
+fn find_log_end(log: LogEnds, trimmed: LogPoint, entries: &[LogEntry]) -> Option<LogPoint> {
+    if log.end == trimmed.end {
+        let epoch_matches = log.last_epoch.is_none() || log.last_epoch == trimmed.epoch;
+        return epoch_matches.then_some(trimmed);
+    }
+
+    let last = entries.iter().find(|entry| entry.end == log.end && !entry.batch.is_empty())?;
+    let epoch = Some(last.epoch());
+    if epoch != log.last_epoch {
+        return None;
+    }
+    Some(LogPoint { index: last.index, term: last.term, end: last.end, epoch })
 }
 
 // Finds a snapshot that ends beyond the log and whose raft index is known. It either ends at the trim point (its

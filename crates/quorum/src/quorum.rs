@@ -389,6 +389,7 @@ impl Quorum {
         };
 
         if timeout.is_some_and(|timeout| raft.election_elapsed + 1 >= timeout) {
+            // Raft's own timeout is fixed at `election_trigger_ticks`; make the tick below reach it.
             raft.election_elapsed = self.timing.election_trigger_ticks - 1;
             self.timing.leader_lost_in_term = None;
             self.timing.resample_jitter();

@@ -126,8 +126,8 @@ impl Standby {
             return Ok(ObserverAction::Pause);
         };
 
+        self.contact = LeaderContact::Named;
         if matches!(response.news, FetchOutcome::NotLeader) {
-            self.contact = LeaderContact::Named;
             let is_news = previous != (response.epoch, Some(leader));
             return Ok(if is_news {
                 ObserverAction::Append(Vec::new())
@@ -136,16 +136,15 @@ impl Standby {
             });
         }
 
-        self.contact = LeaderContact::Named;
         let is_matching = matches!(response.news, FetchOutcome::Records(_));
         let action = self.replicate(end, leader, response.news)?;
 
-        if let (ObserverAction::Append(batches), true) = (&action, is_matching) {
-            let end = batches.last().map_or(end.end, |last| last.end);
-            self.high_watermark = self.high_watermark.max(response.high_watermark);
-            self.committed =
-                self.committed.max(end.min(response.high_watermark.unwrap_or_default()));
-            if response.high_watermark.is_some_and(|committed| committed <= end) {
+        if is_matching && let ObserverAction::Append(batches) = &action {
+            let log_end = batches.last().map_or(end.end, |last| last.end);
+            let leader_committed = response.high_watermark;
+            self.high_watermark = self.high_watermark.max(leader_committed);
+            self.committed = self.committed.max(log_end.min(leader_committed.unwrap_or_default()));
+            if leader_committed.is_some_and(|committed| committed <= log_end) {
                 self.contact = LeaderContact::CaughtUp;
             }
         }

@@ -147,21 +147,18 @@ impl ShareShard {
                 let records = Update { start, complete: start.map(|_| 0), batches: Vec::new() };
                 let leader_epoch = current.map(|current| current.leader_epoch).unwrap_or_default();
                 let stored = PersistedState { state_epoch, leader_epoch, records };
-                (
-                    PersistedState::default(),
-                    (!is_retry).then(|| next_snapshot_change(now, entry, stored)),
-                )
+                let change = (!is_retry).then(|| next_snapshot_change(now, entry, stored));
+                (PersistedState::default(), change)
             }
             StateRequest::Read(leader) => {
                 let entry = check_leader_epoch(entry, leader)?;
                 let stored = entry.snapshot.stored.clone();
                 let update = Update { batches: Vec::new(), ..stored.records };
+                // A read by a newer leader stores its epoch, which fences the previous leader.
                 let newer_leader = leader.filter(|leader| stored.leader_epoch < *leader);
-                (
-                    stored,
-                    newer_leader
-                        .map(|leader| self.change_for_update(now, key, entry, leader, update)),
-                )
+                let change = newer_leader
+                    .map(|leader| self.change_for_update(now, key, entry, leader, update));
+                (stored, change)
             }
             StateRequest::Summarize => {
                 let mut stored = current.cloned().unwrap_or_default();
@@ -179,10 +176,8 @@ impl ShareShard {
                     update.complete = stored.records.complete;
                 }
 
-                (
-                    PersistedState::default(),
-                    Some(self.change_for_update(now, key, entry, stored.leader_epoch, update)),
-                )
+                let change = self.change_for_update(now, key, entry, stored.leader_epoch, update);
+                (PersistedState::default(), Some(change))
             }
             StateRequest::Delete => (PersistedState::default(), entry.map(|_| Change::Deleted)),
         })

@@ -14,6 +14,8 @@ use crate::store::{self, Entry, Passwords};
 pub(crate) const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 const KEY_PROTECTOR_OID: &[u64] = &[1, 3, 6, 1, 4, 1, 42, 2, 17, 1, 1];
 const SHA1_OUTPUT_LEN: usize = 20;
+const PRIVATE_KEY_ENTRY: usize = 1;
+const TRUSTED_CERTIFICATE_ENTRY: usize = 2;
 
 /// Reads all entries. As in Java, the store's integrity is not checked without a password.
 pub(crate) fn parse(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>, StoreError> {
@@ -38,7 +40,7 @@ pub(crate) fn parse(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>
         input.take(8)?;
 
         let entry = match kind {
-            1 => {
+            PRIVATE_KEY_ENTRY => {
                 let len = input.read_u32()?;
                 let encrypted = input.take(len)?;
                 let chain_len = input.read_u32()?;
@@ -50,7 +52,9 @@ pub(crate) fn parse(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>
                     passwords.key().map(|password| decrypt_key(encrypted, password)).transpose()?;
                 Entry { alias, chain, key }
             }
-            2 => Entry { alias, chain: vec![input.read_certificate(version)?], key: None },
+            TRUSTED_CERTIFICATE_ENTRY => {
+                Entry { alias, chain: vec![input.read_certificate(version)?], key: None }
+            }
             _ => return Err(StoreError::Malformed("it has an entry of unknown type".to_owned())),
         };
         entries.push(entry);

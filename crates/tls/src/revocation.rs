@@ -78,20 +78,24 @@ impl RevocationChecker {
         issuer: &X509,
         now: WallTime,
     ) -> Result<(), CertificateError> {
-        let mut reason = match self.file.is_none() && distribution_points(certificate).is_empty() {
-            true => "it names no CRL distribution point",
-            false => "there is no CRL from its issuer",
-        }
-        .to_owned();
+        // Why no CRL covers the certificate. Each problem found below replaces it.
+        let mut reason = if self.file.is_none() && distribution_points(certificate).is_empty() {
+            "it names no CRL distribution point".to_owned()
+        } else {
+            "there is no CRL from its issuer".to_owned()
+        };
         let mut is_covered = false;
 
         for (index, source) in self.crls_for(certificate).enumerate() {
-            let mut source_covers = false;
-            let crls = source.unwrap_or_else(|error| {
-                reason = error;
-                Arc::default()
-            });
+            let crls = match source {
+                Ok(crls) => crls,
+                Err(error) => {
+                    reason = error;
+                    continue;
+                }
+            };
 
+            let mut source_covers = false;
             for crl in crls.iter().filter(|crl| crl.matches_issuer_of(certificate)) {
                 if !crl.is_signed_by(issuer) {
                     "its CRL is not signed with its issuer's key".clone_into(&mut reason);
@@ -107,7 +111,8 @@ impl RevocationChecker {
             is_covered |= source_covers;
             // Stop at the first distribution point that covers the certificate. If the CRL file (the first source)
             // covers it, continue, because a distribution point may have a newer CRL.
-            if source_covers && (index > 0 || self.file.is_none()) {
+            let is_file = index == 0 && self.file.is_some();
+            if source_covers && !is_file {
                 break;
             }
         }

@@ -3,6 +3,9 @@
 //! Only expressions with look-around or back-references backtrack, and only up to a limit; a name that exceeds the
 //! limit is not mapped to a principal. Names longer than [`NAME_MAX`] match no expression.
 
+use std::iter::Peekable;
+use std::str::Chars;
+
 use fancy_regex::{Captures, Regex, RegexBuilder};
 use ottla_pattern::Dialect;
 
@@ -170,12 +173,8 @@ impl Replacement {
                 ('$', Some('{')) => {
                     chars.next();
                     let name: String = chars.by_ref().take_while(|&ch| ch != '}').collect();
-                    if !pattern
-                        .unanchored
-                        .capture_names()
-                        .flatten()
-                        .any(|group_name| group_name == name)
-                    {
+                    let mut group_names = pattern.unanchored.capture_names().flatten();
+                    if !group_names.any(|group_name| group_name == name) {
                         return Err(format!("the pattern has no group named `{name}`"));
                     }
                     ReplacementPart::Name(name)
@@ -196,17 +195,7 @@ impl Replacement {
                     }
 
                     chars.next();
-                    // Consume more digits as long as they form an existing group number.
-                    let mut group = first;
-                    while let Some(longer) = chars
-                        .peek()
-                        .and_then(|&next| group.checked_mul(10)?.checked_add(digit(next)?))
-                        .filter(|&longer| longer <= groups)
-                    {
-                        group = longer;
-                        chars.next();
-                    }
-                    ReplacementPart::Group(group)
+                    ReplacementPart::Group(extend_group_number(first, &mut chars, groups))
                 }
                 ('$', None) => return Err("the replacement ends with `$`".into()),
                 _ => ReplacementPart::Literal(ch),
@@ -230,6 +219,20 @@ impl Replacement {
             result.push_str(group.map_or("", |group| group.as_str()));
         }
     }
+}
+
+/// Appends digits from `chars` to the number `first`, as long as the result is an existing group.
+fn extend_group_number(first: usize, chars: &mut Peekable<Chars<'_>>, groups: usize) -> usize {
+    let mut group = first;
+    while let Some(&next) = chars.peek()
+        && let Some(next_digit) = digit(next)
+        && let Some(longer) = group.checked_mul(10).and_then(|tens| tens.checked_add(next_digit))
+        && longer <= groups
+    {
+        group = longer;
+        chars.next();
+    }
+    group
 }
 
 fn digit(ch: char) -> Option<usize> {

@@ -44,39 +44,10 @@ impl KerberosRules {
     ) -> Result<Self, InvalidRule> {
         let syntax = Regex::new(RULE_SYNTAX)
             .map_err(|error| InvalidRule::new(RULE_SYNTAX, error.to_string()))?;
-        let parse = |rule: &str| -> Result<Rule, String> {
-            let found = syntax.captures(rule).ok_or(
-                "expected `DEFAULT` or `RULE:[1:$1@$0](expression)s/pattern/replacement/`, optionally followed \
-                 by `L` or `U`",
-            )?;
-            let get = |group| found.get(group).map(|found| found.as_str());
-            if get(1).is_some() {
-                return Ok(Rule::Default(realm.to_owned()));
-            }
 
-            let components = get(2)
-                .and_then(|n| n.parse().ok())
-                .ok_or("the component count before the colon is missing")?;
-            let substitution = match (get(5), get(6)) {
-                (Some(pattern), Some(replacement)) => {
-                    let pattern = Pattern::new(pattern)?;
-                    let replacement = Replacement::new(replacement, &pattern, false)?;
-                    Some((pattern, replacement, get(7).is_some()))
-                }
-                _ => None,
-            };
-
-            Ok(Rule::Format(Format {
-                components,
-                parts: split_format(get(3).unwrap_or_default(), components)?,
-                filter: get(4).map(Pattern::new).transpose()?,
-                substitution,
-                case: Case::from_suffix(get(8)),
-            }))
-        };
-
-        let rules = rules.into_iter();
-        let rules = rules.map(|rule| parse(rule).map_err(|reason| InvalidRule::new(rule, reason)));
+        let rules = rules.into_iter().map(|rule| {
+            Rule::parse(rule, &syntax, realm).map_err(|reason| InvalidRule::new(rule, reason))
+        });
         Ok(Self(rules.collect::<Result<_, _>>()?))
     }
 
@@ -99,6 +70,39 @@ impl KerberosRules {
 }
 
 impl Rule {
+    /// Parses one rule. `syntax` is the compiled [`RULE_SYNTAX`].
+    fn parse(rule: &str, syntax: &Regex, realm: &str) -> Result<Self, String> {
+        let captures = syntax.captures(rule).ok_or(
+            "expected `DEFAULT` or `RULE:[1:$1@$0](expression)s/pattern/replacement/`, optionally followed \
+             by `L` or `U`",
+        )?;
+        let [default, components, format, filter, pattern, replacement, global, case] =
+            [1, 2, 3, 4, 5, 6, 7, 8].map(|group| captures.get(group).map(|found| found.as_str()));
+        if default.is_some() {
+            return Ok(Self::Default(realm.to_owned()));
+        }
+
+        let components = components
+            .and_then(|count| count.parse().ok())
+            .ok_or("the component count before the colon is missing")?;
+        let substitution = match (pattern, replacement) {
+            (Some(pattern), Some(replacement)) => {
+                let pattern = Pattern::new(pattern)?;
+                let replacement = Replacement::new(replacement, &pattern, false)?;
+                Some((pattern, replacement, global.is_some()))
+            }
+            _ => None,
+        };
+
+        Ok(Self::Format(Format {
+            components,
+            parts: split_format(format.unwrap_or_default(), components)?,
+            filter: filter.map(Pattern::new).transpose()?,
+            substitution,
+            case: Case::from_suffix(case),
+        }))
+    }
+
     /// Applies the rule to a name's realm and components. Returns `None` if it does not match.
     fn apply(&self, parts: &[&str]) -> Result<Option<(String, Case)>, BacktrackLimitExceeded> {
         let format = match self {

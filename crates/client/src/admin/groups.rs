@@ -17,6 +17,7 @@ use super::topics::missing_from_response;
 use super::{Admin, Node, pick_error};
 use crate::client::CoordinatorType;
 use crate::connect::ConnectionMode;
+use crate::connection::Connection;
 use crate::error::{BrokerError, ClientError};
 use crate::permission::{GROUP_TOPICS, Requires as _, Resource};
 
@@ -149,20 +150,8 @@ impl Admin {
             let coordinator =
                 Node { id: node, address: connection.address().clone(), rack: None, fenced: false };
 
-            if connection.supported_version_range(ApiKey::ConsumerGroupDescribe).is_some() {
-                let group_ids = vec![Str::from(id)];
-                let request = ConsumerGroupDescribeRequest { group_ids, ..Default::default() };
-                let response = connection.send(&request).await?;
-                let group = response.groups.into_iter().next();
-                let group = group.ok_or_else(|| missing_from_response(format!("group {id}")))?;
-                let fallback_codes = [ErrorCode::GroupIdNotFound, ErrorCode::UnsupportedVersion];
-                if !fallback_codes.iter().any(|code| code.code() == group.error_code) {
-                    let what = || format!("group {id}");
-                    BrokerError::check(group.error_code, group.error_message.as_deref(), what)
-                        .requires(Operation::Describe, Resource::Group(id))
-                        .requires(Operation::Describe, GROUP_TOPICS)?;
-                    return Ok(consumer_group_from_wire(&group, coordinator));
-                }
+            if let Some(group) = describe_consumer_group(&connection, id).await? {
+                return Ok(consumer_group_from_wire(&group, coordinator));
             }
 
             let request =
@@ -212,38 +201,7 @@ impl Admin {
             let version =
                 connection.version_of::<OffsetFetchRequest>(MAX_OFFSET_VERSION_WITH_TOPIC_NAMES)?;
 
-            let mut request = OffsetFetchRequest {
-                require_stable: assigned.is_some() && version >= 7,
-                ..Default::default()
-            };
-            // From version 8 on, a request can contain several groups (KIP-709).
-            if version >= 8 {
-                request.groups = vec![offset_fetch_request::OffsetFetchRequestGroup {
-                    group_id: Str::from(id),
-                    topics: assigned.map(|assigned| {
-                        let topics = assigned.iter().map(|(topic, indexes)| {
-                            offset_fetch_request::OffsetFetchRequestTopics {
-                                name: Str::from(topic.as_str()),
-                                partition_indexes: indexes.iter().map(|i| i.to_wire()).collect(),
-                                ..Default::default()
-                            }
-                        });
-                        topics.collect()
-                    }),
-                    ..Default::default()
-                }];
-            } else {
-                request.group_id = Str::from(id);
-                request.topics = assigned.map(|assigned| {
-                    let topics = assigned.iter().map(|(topic, indexes)| {
-                        offset_fetch_request::OffsetFetchRequestTopic {
-                            name: Str::from(topic.as_str()),
-                            partition_indexes: indexes.iter().map(|i| i.to_wire()).collect(),
-                        }
-                    });
-                    topics.collect()
-                });
-            }
+            let request = build_offset_fetch_request(id, assigned, version);
 
             let timeout = self.client.options().connection.request_timeout;
             let response = connection
@@ -376,6 +334,74 @@ impl Admin {
         Ok(BrokerError::check(result.error_code, result.error_message.as_deref(), what)
             .requires(Operation::Delete, Resource::Group(id))?)
     }
+}
+
+/// Sends ConsumerGroupDescribe. Returns `None` if the broker does not support it, or has no consumer group `id`.
+async fn describe_consumer_group(
+    connection: &Connection,
+    id: &str,
+) -> Result<Option<consumer_group_describe_response::DescribedGroup>, ClientError> {
+    if connection.supported_version_range(ApiKey::ConsumerGroupDescribe).is_none() {
+        return Ok(None);
+    }
+
+    let group_ids = vec![Str::from(id)];
+    let request = ConsumerGroupDescribeRequest { group_ids, ..Default::default() };
+    let response = connection.send(&request).await?;
+
+    let what = || format!("group {id}");
+    let group = response.groups.into_iter().next().ok_or_else(|| missing_from_response(what()))?;
+    let fallback_codes = [ErrorCode::GroupIdNotFound, ErrorCode::UnsupportedVersion];
+    if fallback_codes.iter().any(|code| code.code() == group.error_code) {
+        return Ok(None);
+    }
+
+    BrokerError::check(group.error_code, group.error_message.as_deref(), what)
+        .requires(Operation::Describe, Resource::Group(id))
+        .requires(Operation::Describe, GROUP_TOPICS)?;
+    Ok(Some(group))
+}
+
+fn build_offset_fetch_request(
+    id: &str,
+    assigned: Option<&BTreeMap<String, Vec<PartitionIndex>>>,
+    version: i16,
+) -> OffsetFetchRequest {
+    let mut request = OffsetFetchRequest {
+        require_stable: assigned.is_some() && version >= 7,
+        ..Default::default()
+    };
+
+    // From version 8 on, a request can contain several groups (KIP-709).
+    if version >= 8 {
+        request.groups = vec![offset_fetch_request::OffsetFetchRequestGroup {
+            group_id: Str::from(id),
+            topics: assigned.map(|assigned| {
+                let topics = assigned.iter().map(|(topic, indexes)| {
+                    offset_fetch_request::OffsetFetchRequestTopics {
+                        name: Str::from(topic.as_str()),
+                        partition_indexes: indexes.iter().map(|i| i.to_wire()).collect(),
+                        ..Default::default()
+                    }
+                });
+                topics.collect()
+            }),
+            ..Default::default()
+        }];
+    } else {
+        request.group_id = Str::from(id);
+        request.topics = assigned.map(|assigned| {
+            let topics = assigned.iter().map(|(topic, indexes)| {
+                offset_fetch_request::OffsetFetchRequestTopic {
+                    name: Str::from(topic.as_str()),
+                    partition_indexes: indexes.iter().map(|i| i.to_wire()).collect(),
+                }
+            });
+            topics.collect()
+        });
+    }
+
+    request
 }
 
 fn consumer_group_from_wire(

@@ -171,18 +171,18 @@ impl Admin {
             let remaining: Vec<_> = partitions.iter().copied().filter(is_pending).collect();
 
             let round = async {
-                let mut round = Vec::new();
                 let (by_leader, leaderless) = self.group_by_leader(topic, &remaining).await?;
+                let mut outcomes = Vec::new();
                 for (leader, partitions) in by_leader {
-                    round.extend(send(leader, partitions).await?);
+                    outcomes.extend(send(leader, partitions).await?);
                 }
-                round.extend(
-                    leaderless.into_iter().map(|(index, rejection)| (index, Err(rejection))),
-                );
-                Ok(round)
+                for (index, rejection) in leaderless {
+                    outcomes.push((index, Err(rejection)));
+                }
+                Ok(outcomes)
             };
             match retrier.run(round).await {
-                Ok(round) => results.extend(round),
+                Ok(outcomes) => results.extend(outcomes),
                 Err(ClientError::Refused(rejection)) if !is_transient(rejection.code) => {
                     return Err(rejection.into());
                 }
@@ -198,11 +198,10 @@ impl Admin {
             }
 
             let mut rejections = results.values().filter_map(|entry| entry.as_ref().err());
-            let Some(transient) =
-                rejections.find(|rejection| is_transient(rejection.code)).cloned()
-            else {
-                return Ok(results);
-            };
+            let transient = rejections.find(|rejection| is_transient(rejection.code)).cloned();
+            let Some(transient) = transient else { return Ok(results) };
+
+            // When no more retries are allowed, the transient errors are the results of their partitions.
             if retrier.back_off(transient.into()).await.is_err() {
                 return Ok(results);
             }

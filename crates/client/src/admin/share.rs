@@ -138,18 +138,16 @@ impl Admin {
                         what,
                     )
                     .requires(Operation::Describe, Resource::Topic(&topic.topic_name))?;
-                    let found = PartitionIndex::from_wire(partition.partition_index)
-                        .zip(Offset::from_wire(partition.start_offset));
-                    offsets.extend(found.map(|(index, start)| {
-                        (
-                            (topic.topic_name.as_str().to_owned(), index),
-                            ShareOffset {
-                                start,
-                                lag: partition.lag.try_into().ok(),
-                                leader_epoch: LeaderEpoch::from_wire(partition.leader_epoch),
-                            },
-                        )
-                    }));
+
+                    let index = PartitionIndex::from_wire(partition.partition_index);
+                    let start = Offset::from_wire(partition.start_offset);
+                    let (Some(index), Some(start)) = (index, start) else { continue };
+                    let offset = ShareOffset {
+                        start,
+                        lag: partition.lag.try_into().ok(),
+                        leader_epoch: LeaderEpoch::from_wire(partition.leader_epoch),
+                    };
+                    offsets.insert((topic.topic_name.as_str().to_owned(), index), offset);
                 }
             }
             Ok(offsets)
@@ -244,11 +242,11 @@ impl Admin {
         BrokerError::check(response.error_code, response.error_message.as_deref(), what)
             .requires(Operation::Read, Resource::Group(id))?;
 
-        let mut all = response.responses.iter().flat_map(|topic| &topic.partitions);
-        Ok(all.try_for_each(|it| {
-            BrokerError::check(it.error_code, it.error_message.as_deref(), what)
-                .requires(Operation::Read, Resource::Topic(topic))
-        })?)
+        for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {
+            BrokerError::check(partition.error_code, partition.error_message.as_deref(), what)
+                .requires(Operation::Read, Resource::Topic(topic))?;
+        }
+        Ok(())
     }
 
     /// Sets the start offsets of an empty share group, and discards its delivery state for those partitions.

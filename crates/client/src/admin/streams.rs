@@ -111,49 +111,37 @@ impl Admin {
 }
 
 fn streams_group_from_wire(group: &wire::DescribedGroup, coordinator: Node) -> StreamsGroup {
-    let names = |all: &[wire::TopicInfo]| all.iter().map(|it| it.name.to_string()).collect();
-    let entries =
-        group.topology.iter().flat_map(|it| it.subtopologies.iter().flatten()).map(|it| {
-            let subtopology = Subtopology {
-                sources: it.source_topics.iter().map(Str::to_string).collect(),
-                repartitions: names(&it.repartition_source_topics),
-                changelogs: names(&it.state_changelog_topics),
-            };
-            (it.subtopology_id.to_string(), subtopology)
-        });
-    let subtopologies: BTreeMap<_, _> = entries.collect();
+    let subtopologies = subtopologies_from_wire(group);
 
-    let members = group.members.iter().map(|described| {
+    let mut group_members = Vec::new();
+    let mut members = Vec::new();
+    for described in &group.members {
         let tasks = tasks_from_wire(&described.assignment);
-        let inputs =
-            tasks.active.iter().filter_map(|(id, indexes)| Some((subtopologies.get(id)?, indexes)));
-        let inputs = inputs.flat_map(|(subtopology, indexes)| {
-            subtopology
-                .sources
-                .iter()
-                .chain(&subtopology.repartitions)
-                .map(|topic| (topic.clone(), indexes.clone()))
+        // The member consumes the input topics of its active tasks.
+        let assigned = tasks.active.iter().flat_map(|(id, indexes)| {
+            let inputs = subtopologies
+                .get(id)
+                .into_iter()
+                .flat_map(|it| it.sources.iter().chain(&it.repartitions));
+            inputs.map(|topic| (topic.clone(), indexes.clone()))
         });
 
-        let member = GroupMember {
+        group_members.push(GroupMember {
             id: described.member_id.to_string(),
             instance_id: described.instance_id.as_ref().map(Str::to_string),
             client_id: described.client_id.to_string(),
             host: described.client_host.to_string(),
-            assigned: inputs.collect(),
+            assigned: assigned.collect(),
             consumer: None,
-        };
-
-        let streams_member = StreamsMember {
+        });
+        members.push(StreamsMember {
             epoch: described.member_epoch,
             topology_epoch: described.topology_epoch,
             process: described.process_id.to_string(),
             tasks,
             target: tasks_from_wire(&described.target_assignment),
-        };
-        (member, streams_member)
-    });
-    let (group_members, members) = members.unzip();
+        });
+    }
 
     let group = GroupDescription {
         id: group.group_id.to_string(),
@@ -165,6 +153,21 @@ fn streams_group_from_wire(group: &wire::DescribedGroup, coordinator: Node) -> S
         members: group_members,
     };
     StreamsGroup { group, subtopologies, members }
+}
+
+fn subtopologies_from_wire(group: &wire::DescribedGroup) -> BTreeMap<String, Subtopology> {
+    let names = |topics: &[wire::TopicInfo]| topics.iter().map(|it| it.name.to_string()).collect();
+
+    let mut subtopologies = BTreeMap::new();
+    for described in group.topology.iter().flat_map(|it| it.subtopologies.iter().flatten()) {
+        let subtopology = Subtopology {
+            sources: described.source_topics.iter().map(Str::to_string).collect(),
+            repartitions: names(&described.repartition_source_topics),
+            changelogs: names(&described.state_changelog_topics),
+        };
+        subtopologies.insert(described.subtopology_id.to_string(), subtopology);
+    }
+    subtopologies
 }
 
 fn tasks_from_wire(assignment: &wire::Assignment) -> StreamsTasks {

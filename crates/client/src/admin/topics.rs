@@ -56,7 +56,7 @@ impl Admin {
         topics: &[NewTopic],
         validate_only: bool,
     ) -> Result<Vec<Result<CreatedTopic, BrokerError>>, ClientError> {
-        let missing =
+        let missing_before =
             if validate_only { BTreeSet::new() } else { self.find_missing_topics(topics).await? };
 
         let policy = RetryPolicy { missing_topic: false, outage: true };
@@ -84,8 +84,12 @@ impl Admin {
                         let mut result = creation_result(&response, &topic.name);
                         let exists =
                             matches!(&result, Err(rejection) if rejection.code == ALREADY_EXISTS);
-                        if exists && maybe_applied && missing.contains(&*topic.name) {
-                            result = self.find_created_topic(topic).await.map_or(result, Ok);
+                        if exists
+                            && maybe_applied
+                            && missing_before.contains(&*topic.name)
+                            && let Some(created) = self.find_created_topic(topic).await
+                        {
+                            result = Ok(created);
                         }
                         results.insert(&topic.name, result);
                     }
@@ -100,6 +104,7 @@ impl Admin {
                 Err(error) => error,
             };
 
+            // After a timeout or a lost response, the topics may have been created all the same.
             maybe_applied |= error.code() == Some(ErrorCode::RequestTimedOut)
                 || matches!(error, ClientError::Call(_));
             if let Err(error) = retrier.back_off(error).await {

@@ -81,7 +81,7 @@ impl Client {
 
         let what = || format!("records of {topic}-{partition}");
         let timeout = self.options().connection.request_timeout + options.max_wait;
-        let attempt = || async {
+        let fetch_once = || async {
             let connection = self.connect_to_leader(topic, partition).await?;
             let response = connection
                 .send_capped(&request, MAX_FETCH_VERSION_WITH_TOPIC_NAMES, timeout)
@@ -112,7 +112,7 @@ impl Client {
         };
 
         let attempt = || async {
-            attempt().await.inspect_err(|error: &ClientError| {
+            fetch_once().await.inspect_err(|error: &ClientError| {
                 if error.is_retriable() {
                     self.forget_topic(topic);
                 }

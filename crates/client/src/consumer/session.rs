@@ -64,7 +64,8 @@ impl FetchSession {
             self.full_fetches += 1;
         }
 
-        for run in changed.chunk_by(|one, other| one.0.0 == other.0.0) {
+        // Each run of partitions from the same topic becomes one entry.
+        for run in changed.chunk_by(|((one, _), _), ((other, _), _)| one == other) {
             let partitions = run.iter().map(|((_, index), (next, epoch))| FetchPartition {
                 current_leader_epoch: LeaderEpoch::option_to_wire(*epoch),
                 partition: index.to_wire(),
@@ -80,9 +81,12 @@ impl FetchSession {
             });
         }
 
-        for (topic, index) in
-            previous.keys().filter(|key| !is_full && !self.requested.contains_key(key))
-        {
+        if is_full {
+            return request;
+        }
+
+        let removed = previous.keys().filter(|key| !self.requested.contains_key(key));
+        for (topic, index) in removed {
             let topic = Str::from(&**topic);
             let partitions = vec![index.to_wire()];
             request.forgotten_topics_data.push(ForgottenTopic {

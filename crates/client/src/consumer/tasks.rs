@@ -226,24 +226,7 @@ impl Consumer {
     ) -> Result<Option<Vec<ConsumedRecord>>, ClientError> {
         match finished {
             TaskResult::Fetched { node, elapsed, result } => {
-                let session = self.sessions.entry(node).or_default();
-                session.is_busy = false;
-                match result.map(|fetched| *fetched) {
-                    Ok((connection, response)) => {
-                        session.connection = Some(connection);
-                        session.set_id(response.session_id);
-                        self.stats.fetches += 1;
-                        self.stats.fetch_time += elapsed;
-                        self.handle_fetch_response(node, response).map(Some)
-                    }
-                    Err(error) => {
-                        let requested: Vec<_> = session.requested.keys().cloned().collect();
-                        self.block_partitions(&requested, &error);
-                        // Do not return a retriable error: blocking the partitions triggers a metadata refresh, and if
-                        // no broker is reachable, the caller gets that refresh's error.
-                        if error.is_retriable_at_leader() { Ok(None) } else { Err(error) }
-                    }
-                }
+                self.handle_fetch_result(node, elapsed, result)
             }
             TaskResult::Topic { name, result } => {
                 self.refreshing_topics.remove(&name);
@@ -252,31 +235,67 @@ impl Consumer {
             }
             TaskResult::Validated(validation) => self.handle_validation(validation).map(|()| None),
             TaskResult::Offset { key, result } => {
-                if let Some(position) = self.positions.get_mut(&key) {
-                    match (&result, position.state) {
-                        (Ok(next), _) => {
-                            let ready = FetchPosition::new(*next, FetchState::Ready);
-                            let previous = std::mem::replace(position, ready);
-                            if let Some((cause, from)) = previous.reset_from {
-                                self.record_reset(&key, cause, from, *next);
-                            }
-                        }
-                        (Err(_), FetchState::Resetting(spec)) => {
-                            position.state = FetchState::AwaitingReset(spec)
-                        }
-                        (Err(_), _) => {}
-                    }
-                }
-
-                match result {
-                    Err(error) if error.is_retriable_at_leader() => {
-                        self.block_partitions(&[key], &error);
-                        Ok(None)
-                    }
-                    result => result.map(|_| None),
-                }
+                self.handle_offset_result(key, result).map(|()| None)
             }
         }
+    }
+
+    fn handle_fetch_result(
+        &mut self,
+        node: NodeId,
+        elapsed: Duration,
+        result: Result<Box<(Connection, FetchResponse)>, ClientError>,
+    ) -> Result<Option<Vec<ConsumedRecord>>, ClientError> {
+        let session = self.sessions.entry(node).or_default();
+        session.is_busy = false;
+
+        match result.map(|fetched| *fetched) {
+            Ok((connection, response)) => {
+                session.connection = Some(connection);
+                session.set_id(response.session_id);
+                self.stats.fetches += 1;
+                self.stats.fetch_time += elapsed;
+                self.handle_fetch_response(node, response).map(Some)
+            }
+            Err(error) => {
+                let requested: Vec<_> = session.requested.keys().cloned().collect();
+                self.block_partitions(&requested, &error);
+                // Do not return a retriable error: blocking the partitions triggers a metadata refresh, and if no
+                // broker is reachable, the caller gets that refresh's error.
+                if error.is_retriable_at_leader() { Ok(None) } else { Err(error) }
+            }
+        }
+    }
+
+    /// Handles the result of an offset lookup. After a failure, the partition waits for another lookup.
+    fn handle_offset_result(
+        &mut self,
+        key: PartitionKey,
+        result: Result<Offset, ClientError>,
+    ) -> Result<(), ClientError> {
+        let position = self.positions.get_mut(&key);
+        match result {
+            Ok(next) => {
+                let Some(position) = position else { return Ok(()) };
+                let ready = FetchPosition::new(next, FetchState::Ready);
+                let previous = std::mem::replace(position, ready);
+                if let Some((cause, from)) = previous.reset_from {
+                    self.record_reset(&key, cause, from, next);
+                }
+            }
+            Err(error) => {
+                if let Some(position) = position
+                    && let FetchState::Resetting(spec) = position.state
+                {
+                    position.state = FetchState::AwaitingReset(spec);
+                }
+                if !error.is_retriable_at_leader() {
+                    return Err(error);
+                }
+                self.block_partitions(&[key], &error);
+            }
+        }
+        Ok(())
     }
 
     /// Handles the result of a topic's metadata refresh. On success, the partitions that waited for it become

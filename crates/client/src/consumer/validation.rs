@@ -55,12 +55,15 @@ impl Consumer {
                 position.validated_epoch = None;
             }
 
+            // Never go back to an earlier epoch: its deposed leader would accept the fetch, find the position out of
+            // range, and so cause an offset reset.
+            if partition.leader_epoch.is_some()
+                && partition.leader_epoch <= position.validated_epoch
+            {
+                continue;
+            }
+
             match position.last_epoch.zip(partition.leader_epoch) {
-                // Never go back to an earlier epoch: its deposed leader would accept the fetch, find the position out
-                // of range, and so cause an offset reset.
-                _ if partition
-                    .leader_epoch
-                    .is_some_and(|it| Some(it) <= position.validated_epoch) => {}
                 Some((last, current)) if last < current => {
                     position.state = FetchState::Validating;
                     position.preferred_replica = None;
@@ -130,6 +133,7 @@ impl Consumer {
                 epochs.insert(key, epoch);
             }
         }
+
         let response = match result {
             Ok(response) => response,
             Err(_) if is_unsupported => return Ok(()),
@@ -137,17 +141,29 @@ impl Consumer {
                 return self.handle_validation_error(&Vec::from_iter(epochs.into_keys()), error);
             }
         };
-        let ends = response.topics.into_iter().flat_map(|it| it.partitions);
-        let mut ends: BTreeMap<_, _> = ends.map(|it| (it.partition, it)).collect();
+        self.apply_epoch_ends(epochs, response)
+    }
+
+    /// Applies the response to every partition in `epochs`, even if some fail. Returns the first error.
+    fn apply_epoch_ends(
+        &mut self,
+        epochs: BTreeMap<PartitionKey, Option<LeaderEpoch>>,
+        response: OffsetForLeaderEpochResponse,
+    ) -> Result<(), ClientError> {
+        let ends = response.topics.into_iter().flat_map(|topic| topic.partitions);
+        let mut ends: BTreeMap<_, _> = ends.map(|end| (end.partition, end)).collect();
+        let missing = || EpochEndOffset {
+            error_code: ErrorCode::UnknownTopicOrPartition.code(),
+            ..Default::default()
+        };
+
         let mut result = Ok(());
         for (key, epoch) in epochs {
-            let error_code = ErrorCode::UnknownTopicOrPartition.code();
-            let end = ends
-                .remove(&key.1.to_wire())
-                .unwrap_or_else(|| EpochEndOffset { error_code, ..Default::default() });
-            let outcome = match BrokerError::check(end.error_code, None, || partition_name(&key))
-                .requires(Operation::Describe, Resource::Topic(&key.0))
-            {
+            let (topic, index) = &key;
+            let end = ends.remove(&index.to_wire()).unwrap_or_else(missing);
+            let checked = BrokerError::check(end.error_code, None, || partition_name(&key))
+                .requires(Operation::Describe, Resource::Topic(topic));
+            let outcome = match checked {
                 Ok(()) => self.apply_epoch_end(&key, epoch, &end),
                 Err(rejection) => self.handle_validation_error(&[key], rejection.into()),
             };

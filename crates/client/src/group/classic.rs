@@ -180,24 +180,23 @@ async fn assign(
     joined: &JoinGroupResponse,
     snapshot: &mut MetadataSnapshot,
 ) -> Result<BTreeMap<String, MemberAssignment>, ClientError> {
-    let members = joined.members.iter();
-    let mut members: BTreeMap<_, _> = members
-        .map(|it| {
-            (
-                it.member_id.as_str().to_owned(),
-                Subscription::decode(&it.metadata).unwrap_or_default(),
-            )
-        })
-        .collect();
+    let mut members = BTreeMap::new();
+    for joiner in &joined.members {
+        let subscription = Subscription::decode(&joiner.metadata).unwrap_or_default();
+        members.insert(joiner.member_id.as_str().to_owned(), subscription);
+    }
 
     snapshot.partition_counts =
         members.values().flat_map(|it| &it.topics).map(|topic| (topic.clone(), 0)).collect();
     snapshot.refresh_partition_counts(member).await?;
 
+    // A static leader has restarted: the group keeps its assignment, but the leader must still watch the metadata
+    // (KIP-814).
+    if joined.skip_assignment {
+        return Ok(BTreeMap::new());
+    }
+
     Ok(match member.options.protocol {
-        // A static leader has restarted: the group keeps its assignment, but the leader must still watch the metadata
-        // (KIP-814).
-        _ if joined.skip_assignment => BTreeMap::new(),
         GroupProtocol::Cooperative => cooperative_assign(&members, &snapshot.partition_counts),
         GroupProtocol::Sticky => {
             members.values_mut().for_each(Subscription::apply_sticky_user_data);
@@ -208,7 +207,9 @@ async fn assign(
             let ordered = joined.members.iter().filter_map(|it| {
                 let instance_id = it.group_instance_id.as_deref();
                 let id = it.member_id.as_str();
-                Some(((instance_id.is_none(), instance_id, id), members.get(id)?.topics.clone()))
+                let is_dynamic = instance_id.is_none();
+                let sort_key = (is_dynamic, instance_id, id);
+                Some((sort_key, members.get(id)?.topics.clone()))
             });
 
             let assignor = if protocol == GroupProtocol::RoundRobin {

@@ -65,27 +65,31 @@ pub(super) async fn send_heartbeat(
 
     let target: BTreeMap<_, _> =
         assignment.topic_partitions.into_iter().map(|it| (it.topic_id, it.partitions)).collect();
-    ids.retain(|_, id| target.contains_key(id));
-    if ids.len() < target.len() {
-        let names: Vec<&str> = member.topics.iter().map(String::as_str).collect();
-        let names = member.options.pattern.is_none().then_some(&names[..]);
-        // Resolve the new topic ids to names. An id that stays unresolved is looked up again after the next heartbeat.
-        let metadata = member.coordinator.client.metadata(names, false).await.unwrap_or_default();
-        ids.extend(
-            metadata
-                .topics
-                .into_iter()
-                .filter(|it| target.contains_key(&it.id))
-                .map(|it| (it.name, it.id)),
-        );
-    }
+    update_topic_ids(member, &mut ids, &target).await;
 
     let assigned = ids.iter().flat_map(|(topic, id)| {
-        let all =
-            target.get(id).into_iter().flatten().copied().filter_map(PartitionIndex::from_wire);
-        all.map(|index| (topic.clone(), index))
+        let indexes = target.get(id).into_iter().flatten().copied();
+        indexes.filter_map(PartitionIndex::from_wire).map(|index| (topic.clone(), index))
     });
     Ok(HeartbeatOutcome { interval, assigned: Some((assigned.collect(), ids)) })
+}
+
+/// Updates `ids` to the topics in `target`. An id whose name is not found is looked up again after the next heartbeat.
+async fn update_topic_ids(member: &Member, ids: &mut TopicIds, target: &BTreeMap<Uuid, Vec<i32>>) {
+    ids.retain(|_, id| target.contains_key(id));
+    if ids.len() >= target.len() {
+        return;
+    }
+
+    let names: Vec<&str> = member.topics.iter().map(String::as_str).collect();
+    // A pattern can match any topic, so it needs the metadata of all of them.
+    let requested = if member.options.pattern.is_some() { None } else { Some(&names[..]) };
+    let metadata = member.coordinator.client.metadata(requested, false).await.unwrap_or_default();
+    for topic in metadata.topics {
+        if target.contains_key(&topic.id) {
+            ids.insert(topic.name, topic.id);
+        }
+    }
 }
 
 /// Sends a heartbeat that only renews the session. An assignment in the response is ignored: the coordinator repeats it

@@ -197,7 +197,7 @@ impl GroupConsumer {
         };
 
         // A cancelled task may still deliver a result, so accept one only from the task that is currently registered.
-        let is_current =
+        let take_if_current =
             |task: &mut Option<AbortHandle>| task.take_if(|task| task.id() == id).is_some();
         match outcome {
             TaskResult::Joined(Ok((assigned, snapshot))) => self.on_joined(assigned, snapshot),
@@ -220,20 +220,26 @@ impl GroupConsumer {
                 let join_failed = self.state == MemberState::Unjoined && !is_transient(&error);
                 return if join_failed { Err(error) } else { self.handle_coordinator_error(error) };
             }
-            TaskResult::OffsetsFetched(found) if is_current(&mut self.tasks.lookup) => {
+            TaskResult::OffsetsFetched(found) => {
+                if !take_if_current(&mut self.tasks.lookup) {
+                    return Ok(());
+                }
                 match found {
                     // An open transaction has pending offsets. Retry until it completes or times out.
                     Err(error) if error.code() == Some(ErrorCode::UnstableOffsetCommit) => {}
                     found => self.init_positions(&found?),
                 }
             }
-            TaskResult::Committed(result) if is_current(&mut self.tasks.commit) => match result {
-                Ok(offsets) => self.committed.extend(offsets),
-                Err(error) => return self.handle_coordinator_error(error),
-            },
-            TaskResult::OffsetsFetched(_)
-            | TaskResult::Committed(_)
-            | TaskResult::KeepAliveEnded => {}
+            TaskResult::Committed(result) => {
+                if !take_if_current(&mut self.tasks.commit) {
+                    return Ok(());
+                }
+                match result {
+                    Ok(offsets) => self.committed.extend(offsets),
+                    Err(error) => return self.handle_coordinator_error(error),
+                }
+            }
+            TaskResult::KeepAliveEnded => {}
             TaskResult::MetadataChecked { has_changed: true } => self.rejoin(),
             TaskResult::MetadataChecked { has_changed: false } => self.schedule_metadata_check(),
         }

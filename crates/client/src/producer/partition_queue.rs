@@ -258,12 +258,18 @@ impl PartitionQueue {
         let is_failed_attempt = is_transient(&error) && (at == 0 || !self.options.idempotent);
         batch.failed_attempts = batch.failed_attempts.saturating_add(is_failed_attempt.into());
 
+        if self.options.retries.is_some_and(|retries| retries < batch.failed_attempts) {
+            self.back_off(Arc::clone(&error), now);
+            self.complete(at, Err(error), send_state);
+            return;
+        }
+
+        // Only the first batch's error decides how to recover. A later batch stays queued, and is sent again.
+        if at > 0 {
+            return;
+        }
+
         match code {
-            _ if self.options.retries.is_some_and(|retries| retries < batch.failed_attempts) => {
-                self.back_off(Arc::clone(&error), now);
-                self.complete(at, Err(error), send_state);
-            }
-            _ if at > 0 => {}
             Some(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge)
                 if batch.record_count() > 1 =>
             {

@@ -61,18 +61,18 @@ pub(super) async fn run(shared: Arc<SharedProducer>) {
 
         // Do not postpone a running timer: a reset costs a system call, while waking up too early costs only one loop
         // iteration.
-        if let Some(next_wake) =
-            next_wake.filter(|next_wake| timer.is_elapsed() || *next_wake < timer.deadline())
+        if let Some(next_wake) = next_wake
+            && (timer.is_elapsed() || next_wake < timer.deadline())
         {
             timer.as_mut().reset(next_wake);
         }
 
         let completed = std::future::poll_fn(|context| {
-            let any = sender
-                .channels
-                .values_mut()
-                .fold(false, |any, channel| channel.poll(context) | any);
-            if any { Poll::Ready(()) } else { Poll::Pending }
+            let mut any_completed = false;
+            for channel in sender.channels.values_mut() {
+                any_completed |= channel.poll(context);
+            }
+            if any_completed { Poll::Ready(()) } else { Poll::Pending }
         });
         tokio::select! {
             biased;
@@ -166,7 +166,9 @@ impl Sender {
         let mut next_wake = None;
         let mut wake_at = |time: Instant| next_wake = Some(time.min(next_wake.unwrap_or(time)));
         state.for_each_active(|_, queue, send_state| {
-            queue.expire(now, send_state).into_iter().for_each(&mut wake_at)
+            if let Some(deadline) = queue.expire(now, send_state) {
+                wake_at(deadline);
+            }
         });
         if let Some(failure) = state.send_state.failure.clone() {
             state.for_each_active(|_, queue, send_state| queue.fail_unsent(&failure, send_state));
@@ -178,12 +180,19 @@ impl Sender {
             self.shared.options.idempotent && state.send_state.identity.is_none();
 
         let mut unregistered = Vec::new();
-        let mut failing = None;
+        let mut first_failing = None;
         state.for_each_active(|queue_index, queue, _| {
-            failing = failing.or_else(|| queue.last_error.as_ref().map(|_| queue_index));
+            if first_failing.is_none() && queue.last_error.is_some() {
+                first_failing = Some(queue_index);
+            }
+
             let Some(due) = queue.due_at(skip_linger) else { return };
+            if now < queue.retry_at {
+                wake_at(queue.retry_at);
+                return;
+            }
+
             match queue.leader {
-                _ if now < queue.retry_at => wake_at(queue.retry_at),
                 None => self.spawn_metadata_refresh(&queue.topic, true),
                 Some(_) if needs_producer_id || (adds_partitions && !queue.is_in_transaction) => {
                     unregistered.push(queue_index)
@@ -199,8 +208,13 @@ impl Sender {
             }
         });
 
-        state.stale_topics.drain(..).for_each(|topic| self.spawn_metadata_refresh(&topic, false));
-        self.publish_blocking_error(failing.map(|queue_index| &*state.queue(queue_index)), now);
+        for topic in state.stale_topics.drain(..) {
+            self.spawn_metadata_refresh(&topic, false);
+        }
+        self.publish_blocking_error(
+            first_failing.map(|queue_index| &*state.queue(queue_index)),
+            now,
+        );
         if !unregistered.is_empty() && !self.is_registering {
             self.spawn_producer_id_or_add_partitions(state, unregistered);
         }
@@ -329,13 +343,16 @@ impl Sender {
             }
             TaskResult::PartitionsAdded(identity, queues, result) => {
                 self.is_registering = false;
+                // Ignore a stale result: the transaction was aborted after a failure while the request was in flight.
+                if state.send_state.identity != Some(identity) {
+                    return;
+                }
                 match result {
-                    // Ignore a stale result: the transaction was aborted after a failure while the request was in
-                    // flight.
-                    _ if state.send_state.identity != Some(identity) => {}
-                    Ok(()) => queues
-                        .into_iter()
-                        .for_each(|queue_index| state.queue(queue_index).is_in_transaction = true),
+                    Ok(()) => {
+                        for queue_index in queues {
+                            state.queue(queue_index).is_in_transaction = true;
+                        }
+                    }
                     Err(error) => {
                         back_off_or_fail(state, error, now, |queue| !queue.is_in_transaction)
                     }
@@ -358,13 +375,14 @@ fn send_produce_request(
         ..ProduceRequest::default()
     };
 
-    let request_id = state.send_state.stats.requests;
-    let mut queues = Vec::new();
-    let mut bytes = 0;
+    // Start after the last queue of the previous request, so that no partition starves.
     let served =
         channel.candidates.partition_point(|queue_index| *queue_index <= channel.last_queue);
     channel.candidates.rotate_left(served);
 
+    let request_id = state.send_state.stats.requests;
+    let mut queues = Vec::new();
+    let mut bytes = 0;
     for queue_index in &channel.candidates {
         let Some(queue) = state.queues.get_mut(*queue_index) else { continue };
         let Some(batch) = queue.take_batch(request_id, &mut state.send_state) else { continue };
@@ -379,16 +397,13 @@ fn send_produce_request(
     let Some(last) = queues.last() else { return };
     channel.last_queue = *last;
     state.send_state.stats.requests += 1;
-    channel.send(
-        request_id,
-        queues,
-        request,
-        if state.adds_partitions {
-            MAX_PRODUCE_VERSION_TV1
-        } else {
-            MAX_PRODUCE_VERSION_WITH_TOPIC_NAMES
-        },
-    );
+
+    let max_version = if state.adds_partitions {
+        MAX_PRODUCE_VERSION_TV1
+    } else {
+        MAX_PRODUCE_VERSION_WITH_TOPIC_NAMES
+    };
+    channel.send(request_id, queues, request, max_version);
 }
 
 /// Sets the leader of a topic's leaderless queues from its metadata.

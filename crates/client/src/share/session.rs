@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_codec::RecordData;
-use ottla_protocol::share_fetch_response::PartitionData;
+use ottla_protocol::share_fetch_response::{AcquiredRecords, PartitionData};
 use ottla_protocol::{
     ShareAcknowledgeRequest, ShareFetchRequest, share_acknowledge_request as acknowledge,
     share_fetch_request as fetch,
@@ -17,6 +17,7 @@ use crate::aborted_transactions::AbortedTransactions;
 use crate::admin::duration_to_wire_ms;
 use crate::connect::ConnectionMode;
 use crate::connection::Connection;
+use crate::consumer::ConsumedRecord;
 use crate::consumer::records::read_batch;
 use crate::error::ClientError;
 
@@ -58,12 +59,12 @@ impl ShareSession {
         to_fetch: Option<BTreeMap<TopicIdPartition, Arc<str>>>,
     ) -> ExchangeOutcome {
         let mut outcome = ExchangeOutcome::default();
-        if self.open.is_none() && !std::mem::take(&mut acks).is_empty() {
-            outcome.unconfirmed = self
-                .member
-                .check_error_code(ErrorCode::ShareSessionNotFound.code(), None)
-                .err()
-                .map(Into::into);
+        // Acknowledgements are valid only in the session that acquired the records.
+        if self.open.is_none() && !acks.is_empty() {
+            acks.clear();
+            let checked =
+                self.member.check_error_code(ErrorCode::ShareSessionNotFound.code(), None);
+            outcome.unconfirmed = checked.err().map(Into::into);
         }
 
         let has_acks = !acks.is_empty();
@@ -88,9 +89,10 @@ impl ShareSession {
             outcome.records.clear();
             // If the request carried acknowledgements, the next commit reports the error; otherwise the next poll does,
             // unless the error is transient.
-            match has_acks {
-                true => outcome.unconfirmed = Some(error),
-                false => outcome.failure = Some(error).filter(|error| !is_transient(error)),
+            if has_acks {
+                outcome.unconfirmed = Some(error);
+            } else {
+                outcome.failure = if is_transient(&error) { None } else { Some(error) };
             }
             tokio::time::sleep(RETRY_BACKOFF).await;
         }
@@ -173,10 +175,12 @@ impl ShareSession {
         outcome: &mut ExchangeOutcome,
     ) -> Result<(), ClientError> {
         let mut removed = std::mem::replace(&mut self.partitions, to_fetch);
-        for partition_id in
-            self.partitions.keys().filter(|partition_id| removed.remove(partition_id).is_none())
-        {
-            acks.entry(*partition_id).or_default();
+        for partition_id in self.partitions.keys() {
+            let was_in_session = removed.remove(partition_id).is_some();
+            if !was_in_session {
+                // List the new partition in the request, even if it has no acknowledgements.
+                acks.entry(*partition_id).or_default();
+            }
         }
 
         // A partition listed in a request joins the session, unless the request also lists it as forgotten.
@@ -193,10 +197,8 @@ impl ShareSession {
         };
         let partitions = acks.into_iter().map(|((id, index), all)| {
             let acknowledgement_batches = ack_ranges(all).map(batch).collect();
-            (
-                id,
-                fetch::FetchPartition { partition_index: index.to_wire(), acknowledgement_batches },
-            )
+            let partition_index = index.to_wire();
+            (id, fetch::FetchPartition { partition_index, acknowledgement_batches })
         });
 
         let (connection, share_session_epoch) = self.connect_and_advance_epoch().await?;
@@ -261,10 +263,10 @@ impl ShareSession {
             self.member.check_error_code(data.error_code, data.error_message.as_ref())
         {
             self.member.coordinator.client.forget_topic(topic);
-            outcome.failure = outcome
-                .failure
-                .take()
-                .or_else(|| Some(rejection.into()).filter(|it| !is_transient(it)));
+            let error = ClientError::from(rejection);
+            if outcome.failure.is_none() && !is_transient(&error) {
+                outcome.failure = Some(error);
+            }
         }
 
         let invalid = |reason| ClientError::Records {
@@ -290,8 +292,20 @@ impl ShareSession {
             }
         }
 
+        self.deliver_acquired(partition_id, data.acquired_records, records, outcome);
+        Ok(())
+    }
+
+    /// Adds the acquired records to `outcome`, and skips the others. An acquired offset without a record is a gap.
+    fn deliver_acquired(
+        &mut self,
+        partition_id: TopicIdPartition,
+        acquired: Vec<AcquiredRecords>,
+        records: Vec<ConsumedRecord>,
+        outcome: &mut ExchangeOutcome,
+    ) {
         let mut records = records.into_iter().peekable();
-        for range in data.acquired_records {
+        for range in acquired {
             let deliveries = range.delivery_count.unsigned_abs();
             for offset in (range.first_offset..=range.last_offset).filter_map(Offset::from_wire) {
                 while records.next_if(|it| it.offset < offset).is_some() {}
@@ -306,8 +320,6 @@ impl ShareSession {
                 }
             }
         }
-
-        Ok(())
     }
 
     /// Closes the session. If this fails, the leader releases the records when the connection closes.

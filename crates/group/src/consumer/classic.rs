@@ -352,81 +352,87 @@ pub(crate) fn convert_classic_group(
     config: &GroupConfig,
     topics: &dyn Topics,
 ) -> Result<ConvertedGroup, RequestRejection> {
-    let upgrade_error = |reason: &str| {
-        let text = format!(
-            "Cannot upgrade classic group {} to consumer group because {reason}.",
-            classic.id
-        );
-        RequestRejection::new(GroupError::GroupIdNotFound, text)
-    };
-
     if !config.consumer_migration.allows_upgrade() {
-        return Err(upgrade_error("online upgrade is disabled"));
+        return Err(upgrade_error(classic, "online upgrade is disabled"));
     }
     if !classic.uses_consumer_protocol_type() {
-        return Err(upgrade_error("the group does not use the consumer embedded protocol"));
+        return Err(upgrade_error(
+            classic,
+            "the group does not use the consumer embedded protocol",
+        ));
     }
     if config.consumer_group_size_max < classic.members().len() {
-        return Err(upgrade_error("the group size exceeds the consumer group maximum size"));
+        let reason = "the group size exceeds the consumer group maximum size";
+        return Err(upgrade_error(classic, reason));
     }
 
-    let malformed = || upgrade_error("the embedded consumer protocol is malformed");
-    let mut converted_members = Vec::with_capacity(classic.members().len());
+    let mut members = Vec::with_capacity(classic.members().len());
     for member in classic.members() {
-        // A member that has never synced has no assignment.
-        let consumer_assignment = match member.assignment.is_empty() {
-            true => consumer_protocol::ConsumerAssignment::default(),
-            false => {
-                consumer_protocol::parse_assignment(&member.assignment).ok_or_else(malformed)?
-            }
-        };
-        if consumer_assignment.has_user_data {
-            let reason = "an unsupported custom assignor is in use. Please refer to the documentation \
-                       or switch to a default assignor before re-attempting the upgrade";
-            return Err(upgrade_error(reason));
-        }
-
-        let metadata = match &classic.protocol_name {
-            Some(name) => member.metadata(Some(name)),
-            // The group is still in its first rebalance, so no protocol has been selected yet.
-            None => member.protocols.first().map(|(_, m)| m.clone()).unwrap_or_default(),
-        };
-        let consumer_subscription =
-            consumer_protocol::parse_subscription(&metadata).ok_or_else(malformed)?;
-
-        let mut assignment = Partitions::new();
-        for (topic, partitions) in to_topic_ids(&consumer_assignment.partitions, topics) {
-            assignment.entry(topic).or_default().extend(partitions);
-        }
-
-        let protocols = member.protocols.iter().map(|(name, m)| (name.to_string(), m.clone()));
-        let member_subscription = Subscription {
-            instance: member.instance.clone(),
-            rack: consumer_subscription.rack,
-            client_id: member.client_id.clone(),
-            client_host: member.client_host.clone(),
-            topics: consumer_subscription.topics.into_iter().collect(),
-            rebalance_timeout_ms: to_millis(member.rebalance_timeout),
-            classic: Some(ClassicMetadata {
-                session_timeout_ms: to_millis(member.session_timeout),
-                protocols: protocols.collect(),
-            }),
-            ..Subscription::default()
-        };
-        assignment.retain(|_, partitions| !partitions.is_empty());
-        converted_members.push(ConvertedMember {
-            id: member.id.clone(),
-            subscription: member_subscription,
-            assignment,
-        });
+        members.push(convert_classic_member(classic, member, topics)?);
     }
 
-    let epoch = Epoch(classic.generation.to_wire());
     Ok(ConvertedGroup {
-        epoch,
+        epoch: Epoch(classic.generation.to_wire()),
         rebalancing: !matches!(classic.state(), State::Stable),
-        members: converted_members,
+        members,
     })
+}
+
+fn convert_classic_member(
+    classic: &ClassicGroup,
+    member: &crate::classic::Member,
+    topics: &dyn Topics,
+) -> Result<ConvertedMember, RequestRejection> {
+    let malformed = || upgrade_error(classic, "the embedded consumer protocol is malformed");
+
+    // A member that has never synced has no assignment.
+    let consumer_assignment = if member.assignment.is_empty() {
+        consumer_protocol::ConsumerAssignment::default()
+    } else {
+        consumer_protocol::parse_assignment(&member.assignment).ok_or_else(malformed)?
+    };
+    if consumer_assignment.has_user_data {
+        let reason = "an unsupported custom assignor is in use. Please refer to the documentation \
+                      or switch to a default assignor before re-attempting the upgrade";
+        return Err(upgrade_error(classic, reason));
+    }
+
+    let metadata = match &classic.protocol_name {
+        Some(name) => member.metadata(Some(name)),
+        // The group is still in its first rebalance, so no protocol has been selected yet.
+        None => member.protocols.first().map(|(_, metadata)| metadata.clone()).unwrap_or_default(),
+    };
+    let consumer_subscription =
+        consumer_protocol::parse_subscription(&metadata).ok_or_else(malformed)?;
+
+    let mut assignment = Partitions::new();
+    for (topic, partitions) in to_topic_ids(&consumer_assignment.partitions, topics) {
+        assignment.entry(topic).or_default().extend(partitions);
+    }
+    assignment.retain(|_, partitions| !partitions.is_empty());
+
+    let protocols =
+        member.protocols.iter().map(|(name, metadata)| (name.to_string(), metadata.clone()));
+    let subscription = Subscription {
+        instance: member.instance.clone(),
+        rack: consumer_subscription.rack,
+        client_id: member.client_id.clone(),
+        client_host: member.client_host.clone(),
+        topics: consumer_subscription.topics.into_iter().collect(),
+        rebalance_timeout_ms: to_millis(member.rebalance_timeout),
+        classic: Some(ClassicMetadata {
+            session_timeout_ms: to_millis(member.session_timeout),
+            protocols: protocols.collect(),
+        }),
+        ..Subscription::default()
+    };
+    Ok(ConvertedMember { id: member.id.clone(), subscription, assignment })
+}
+
+fn upgrade_error(classic: &ClassicGroup, reason: &str) -> RequestRejection {
+    let text =
+        format!("Cannot upgrade classic group {} to consumer group because {reason}.", classic.id);
+    RequestRejection::new(GroupError::GroupIdNotFound, text)
 }
 
 pub(super) fn member_session_timeout(

@@ -288,14 +288,16 @@ impl GroupEditor<'_, ConsumerGroup> {
     ) -> (Member, Arc<CurrentAssignment>) {
         let before = self.group.member(id).cloned().unwrap_or_default();
         let names_changed = subscription.topics != before.subscription.topics;
-        let old = before.subscription.regex().cloned();
-        let new = subscription.regex().cloned();
+        let old_regex = before.subscription.regex().cloned();
+        let new_regex = subscription.regex().cloned();
         let regex_changed = subscription.regex.as_deref().unwrap_or("")
             != before.subscription.regex.as_deref().unwrap_or("");
+
+        // Count the subscribers before the new subscription is stored.
         let subscriber_count =
             |regex: &Arc<str>| self.group.regexes.get(regex).copied().unwrap_or(0);
-        let is_last_subscriber = old.as_ref().is_some_and(|old| subscriber_count(old) == 1);
-        let new_to_group = new.as_ref().is_some_and(|new| subscriber_count(new) == 0);
+        let is_last_subscriber = old_regex.as_ref().is_some_and(|old| subscriber_count(old) == 1);
+        let new_to_group = new_regex.as_ref().is_some_and(|new| subscriber_count(new) == 0);
 
         let mut assignor_changed = false;
         if subscription != *before.subscription || self.group.member(id).is_none() {
@@ -304,16 +306,17 @@ impl GroupEditor<'_, ConsumerGroup> {
             assignor_changed = self.effective_assignor() != old_assignor;
         }
 
-        let mut resolved = false;
+        // A regex that is not resolved yet matches no topics, so it does not bump the group epoch here.
+        let mut regex_takes_effect = false;
         if regex_changed {
-            if let Some(old) = &old
+            if let Some(old) = &old_regex
                 && is_last_subscriber
             {
                 self.apply(Change::Regex(old.clone(), None));
             }
-            resolved = match &new {
+            regex_takes_effect = match &new_regex {
                 Some(new) => !new_to_group && self.group.resolved.contains_key(new),
-                None => old.is_some(),
+                None => old_regex.is_some(),
             };
         }
 
@@ -323,16 +326,16 @@ impl GroupEditor<'_, ConsumerGroup> {
             self.schedule_regex_resolution(regex_changed && new_to_group, view);
         }
 
-        let bump = names_changed || resolved || assignor_changed;
-        if bump || self.group.needs_metadata_refresh(self.now, self.topics) {
-            self.refresh_topic_metadata(bump);
+        let bump_epoch = names_changed || regex_takes_effect || assignor_changed;
+        if bump_epoch || self.group.needs_metadata_refresh(self.now, self.topics) {
+            self.refresh_topic_metadata(bump_epoch);
         }
         if target_update == TargetUpdate::Recompute {
             self.update_target_assignment();
         }
 
-        let changed = names_changed || regex_changed;
-        let next = self.reconcile(id, changed, owned);
+        let subscription_changed = names_changed || regex_changed;
+        let next = self.reconcile(id, subscription_changed, owned);
         let timeout =
             self.group.member(id).map(|member| member_session_timeout(self.fx, self.group, member));
         self.fx.start_session(self.now, &self.group.id, id, timeout.unwrap_or_default());

@@ -12,6 +12,7 @@ use crate::api::{
     Writer,
 };
 use crate::classic::ClassicGroup;
+use crate::effects::Effects;
 use crate::journal::{Completion, JournalOp};
 use crate::offsets::{OffsetKey, ReadIsolation};
 use crate::records;
@@ -133,8 +134,8 @@ impl GroupShard {
         request: &OffsetCommit,
         transactional: bool,
     ) -> Result<bool, GroupError> {
-        let OffsetCommit { group, generation, member, instance, .. } = request;
-        let unmanaged = generation.is_none() && member.is_empty() && instance.is_none();
+        let OffsetCommit { group, generation, .. } = request;
+        let unmanaged = is_unmanaged(request);
         let Self { groups, fx, .. } = self;
 
         match groups.get_mut(group) {
@@ -154,23 +155,7 @@ impl GroupShard {
                 group.check_commit(request, transactional).map(|()| false)
             }
             Some(Group::Classic(group)) => {
-                match group.state() {
-                    State::Dead => return Err(GroupError::CoordinatorNotAvailable),
-                    State::Empty if generation.is_none() => return Ok(false),
-                    _ if unmanaged && transactional => return Ok(false),
-                    _ if unmanaged => return Err(GroupError::UnknownMemberId),
-                    _ => group.check_generation(member, instance.as_ref(), *generation)?,
-                }
-                if transactional {
-                    return Ok(false);
-                }
-                if matches!(group.state(), State::CompletingRebalance) {
-                    // The member is in this generation but has no assignment yet.
-                    return Err(GroupError::RebalanceInProgress);
-                }
-                // A commit restarts the session, as a heartbeat does.
-                group.restart_session(fx, now, member);
-                Ok(false)
+                check_classic_commit(group, fx, now, request, transactional).map(|()| false)
             }
         }
     }
@@ -298,6 +283,42 @@ impl GroupShard {
             }
         }
     }
+}
+
+/// Whether the commit is from an administrator, or from a consumer without group management.
+fn is_unmanaged(request: &OffsetCommit) -> bool {
+    request.generation.is_none() && request.member.is_empty() && request.instance.is_none()
+}
+
+/// Validates a commit to a classic group. A non-transactional commit restarts the session, as a heartbeat does.
+fn check_classic_commit(
+    group: &ClassicGroup,
+    fx: &mut Effects,
+    now: Now,
+    request: &OffsetCommit,
+    transactional: bool,
+) -> Result<(), GroupError> {
+    let OffsetCommit { generation, member, instance, .. } = request;
+    match group.state() {
+        State::Dead => return Err(GroupError::CoordinatorNotAvailable),
+        State::Empty if generation.is_none() => return Ok(()),
+        _ => {}
+    }
+    if is_unmanaged(request) {
+        return if transactional { Ok(()) } else { Err(GroupError::UnknownMemberId) };
+    }
+
+    group.check_generation(member, instance.as_ref(), *generation)?;
+    if transactional {
+        return Ok(());
+    }
+    if matches!(group.state(), State::CompletingRebalance) {
+        // The member is in this generation but has no assignment yet.
+        return Err(GroupError::RebalanceInProgress);
+    }
+
+    group.restart_session(fx, now, member);
+    Ok(())
 }
 
 fn offset_value(

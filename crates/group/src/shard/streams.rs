@@ -28,7 +28,7 @@ impl GroupShard {
             StreamsRequest::IdentifiedHeartbeat(heartbeat, identity) => {
                 match self.handle_streams_heartbeat(now, id, &heartbeat, &identity, token) {
                     Ok(()) => return,
-                    Err(rejection) => rejection,
+                    Err(rejection) => rejection.into_response(),
                 }
             }
             StreamsRequest::UpdateTopologyDescription { member, topology_epoch, description } => {
@@ -62,11 +62,13 @@ impl GroupShard {
             // Replace the empty classic group, so that an application that switches protocols keeps its offsets.
             Some(Group::Classic(group)) if is_join && group.is_replaceable() => None,
             None if is_join && self.is_within_group_limit(id) => None,
-            None if is_join => return Err(Err(GroupError::CoordinatorNotAvailable.into())),
-            other => return Err(Err(group_not_found_error(id, other))),
+            None if is_join => {
+                return Err(HeartbeatRejection::Group(GroupError::CoordinatorNotAvailable.into()));
+            }
+            other => return Err(HeartbeatRejection::Group(group_not_found_error(id, other))),
         };
 
-        let layout = check_heartbeat(
+        let topology = check_heartbeat(
             existing.unwrap_or(&new),
             &self.fx.config,
             &mut self.topics,
@@ -90,8 +92,8 @@ impl GroupShard {
         }
 
         let mut assignment =
-            edit.handle_heartbeat(heartbeat, identity.instance.as_ref(), layout.clone());
-        layout.hide_unauthorized_matches(&mut assignment, &identity.view);
+            edit.handle_heartbeat(heartbeat, identity.instance.as_ref(), topology.clone());
+        topology.hide_unauthorized_matches(&mut assignment, &identity.view);
         let response = StreamsResponse::Heartbeat(Box::new(assignment));
 
         let has_changed = !edit.records.is_empty();

@@ -16,58 +16,70 @@ pub(super) fn assign(
     before: &[PartitionSet],
 ) -> Vec<PartitionSet> {
     let mut by_subscribers: BTreeMap<Vec<usize>, Vec<_>> = BTreeMap::new();
-    topics.for_each(|(partitions, members)| {
-        by_subscribers.entry(members).or_default().extend(partitions)
-    });
-
-    let mut after = vec![PartitionSet::new(); before.len()];
-    for (members, partitions) in by_subscribers
-        .iter()
-        .filter(|(members, partitions)| !members.is_empty() && !partitions.is_empty())
-    {
-        let members_per_partition = members.len().div_ceil(partitions.len());
-        let slots = members_per_partition * partitions.len();
-        let mut capacity: BTreeMap<_, _> =
-            partitions.iter().map(|key| (*key, members_per_partition)).collect();
-
-        let mut unfilled = Vec::new();
-        for (position, member) in members.iter().enumerate() {
-            let (Some(previous), Some(assigned)) = (before.get(*member), after.get_mut(*member))
-            else {
-                continue;
-            };
-            let mut quota = slots / members.len() + usize::from(position < slots % members.len());
-            for key in previous.iter().flat_map(|(id, all)| all.iter().map(|index| (*id, *index))) {
-                if let Some(capacity) = capacity.get_mut(&key)
-                    && *capacity > 0
-                    && quota > 0
-                {
-                    *capacity -= 1;
-                    quota -= 1;
-                    assigned.entry(key.0).or_default().insert(key.1);
-                }
-            }
-            unfilled.push((*member, quota));
-        }
-
-        let rounds = (0..members_per_partition)
-            .flat_map(|round| capacity.iter().filter(move |(_, remaining)| round < **remaining));
-        let mut free: VecDeque<_> = rounds.map(|(key, _)| *key).collect();
-        for (member, quota) in unfilled {
-            let Some(assigned) = after.get_mut(member) else { continue };
-            for _ in 0..quota {
-                let is_new =
-                    |key: &(_, _)| assigned.get(&key.0).is_none_or(|all| !all.contains(&key.1));
-                let Some((id, index)) = free.iter().position(is_new).and_then(|at| free.remove(at))
-                else {
-                    break;
-                };
-                assigned.entry(id).or_default().insert(index);
-            }
-        }
+    for (partitions, members) in topics {
+        by_subscribers.entry(members).or_default().extend(partitions);
     }
 
+    let mut after = vec![PartitionSet::new(); before.len()];
+    for (members, partitions) in &by_subscribers {
+        if !members.is_empty() && !partitions.is_empty() {
+            assign_to_subscribers(partitions, members, before, &mut after);
+        }
+    }
     after
+}
+
+/// Distributes `partitions` over `members`, which are indexes into `before` and `after`.
+fn assign_to_subscribers(
+    partitions: &[(TopicId, PartitionIndex)],
+    members: &[usize],
+    before: &[PartitionSet],
+    after: &mut [PartitionSet],
+) {
+    let members_per_partition = members.len().div_ceil(partitions.len());
+    let slots = members_per_partition * partitions.len();
+    let mut capacity: BTreeMap<_, _> =
+        partitions.iter().map(|key| (*key, members_per_partition)).collect();
+
+    // Each member first keeps its previous partitions, up to its quota.
+    let mut unfilled = Vec::new();
+    for (position, member) in members.iter().enumerate() {
+        let (Some(previous), Some(assigned)) = (before.get(*member), after.get_mut(*member)) else {
+            continue;
+        };
+        let mut quota = slots / members.len() + usize::from(position < slots % members.len());
+        for (topic, indexes) in previous {
+            for index in indexes {
+                if let Some(remaining) = capacity.get_mut(&(*topic, *index))
+                    && *remaining > 0
+                    && quota > 0
+                {
+                    *remaining -= 1;
+                    quota -= 1;
+                    assigned.entry(*topic).or_default().insert(*index);
+                }
+            }
+        }
+        unfilled.push((*member, quota));
+    }
+
+    // List each partition once per free slot: first all that have one, then all that have a second, and so on.
+    let mut free = VecDeque::new();
+    for round in 0..members_per_partition {
+        let with_capacity = capacity.iter().filter(|(_, remaining)| round < **remaining);
+        free.extend(with_capacity.map(|(key, _)| *key));
+    }
+
+    for (member, quota) in unfilled {
+        let Some(assigned) = after.get_mut(member) else { continue };
+        for _ in 0..quota {
+            let first_new = free.iter().position(|(topic, index)| {
+                assigned.get(topic).is_none_or(|indexes| !indexes.contains(index))
+            });
+            let Some((topic, index)) = first_new.and_then(|at| free.remove(at)) else { break };
+            assigned.entry(topic).or_default().insert(index);
+        }
+    }
 }
 
 #[cfg(test)]

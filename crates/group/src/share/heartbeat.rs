@@ -100,11 +100,12 @@ impl GroupEditor<'_, ShareGroup> {
 
             self.update_target_assignment(&names, times.assignment_interval);
             let missing = self.group.uninitialized_partitions(&*self.topics.image, &names);
-            is_up_to_date =
-                missing.is_empty() && self.group.epoch() <= self.group.assignment_epoch();
-            if !missing.is_empty()
-                && self.group.work_retry_deadline.is_none_or(|until| until <= self.now.mono)
-            {
+            let is_target_current = self.group.epoch() <= self.group.assignment_epoch();
+            is_up_to_date = missing.is_empty() && is_target_current;
+
+            let may_retry =
+                self.group.work_retry_deadline.is_none_or(|until| until <= self.now.mono);
+            if !missing.is_empty() && may_retry {
                 work = self.begin_initializing(missing);
             }
         }
@@ -120,15 +121,17 @@ impl GroupEditor<'_, ShareGroup> {
         self.fx.start_session(self.now, &self.group.id, &member, times.session_timeout);
 
         let send_assignment = has_stale_epoch || heartbeat.topics.is_some() || assigned != before;
-        let assignment = assigned.into_iter().map(|(id, all)| (id, Vec::from_iter(all)));
-        let interval = times.heartbeat_interval.min(if is_up_to_date {
-            Duration::MAX
-        } else {
-            FAST_HEARTBEAT_INTERVAL
+        let assignment = send_assignment.then(|| {
+            assigned.into_iter().map(|(topic, indexes)| (topic, Vec::from_iter(indexes))).collect()
         });
-        let interval = Some(interval);
-        let assignment = send_assignment.then(|| assignment.collect());
-        (ConsumerGroupHeartbeatResponse { member, epoch, interval, assignment }, work)
+        let interval = if is_up_to_date {
+            times.heartbeat_interval
+        } else {
+            times.heartbeat_interval.min(FAST_HEARTBEAT_INTERVAL)
+        };
+        let response =
+            ConsumerGroupHeartbeatResponse { member, epoch, interval: Some(interval), assignment };
+        (response, work)
     }
 
     /// Removes a member that has left or whose session has expired.

@@ -127,34 +127,21 @@ impl<'a> AssignmentBuilder<'a> {
                 unassigned.sort();
             }
             unassigned.retain(|task| {
-                let has_capacity = |thread: &usize| {
-                    let load = self.assignment[*thread].len();
-                    load < quota
-                        || (load == quota
-                            && remainder.min(process_remainder[self.thread_slots[*thread].0]) > 0)
+                // A thread may exceed the quota by one task, while its process's share of the remainder lasts.
+                let has_capacity = |thread: usize| {
+                    let (process, _) = self.thread_slots[thread];
+                    let load = self.assignment[thread].len();
+                    let may_exceed = remainder > 0 && process_remainder[process] > 0;
+                    load < quota || (load == quota && may_exceed)
                 };
-
-                let mut owners = self.previous_owners_of(task);
-                let found = match placement {
-                    Placement::SameThread => owners
-                        .next()
-                        .filter(|(role, _)| *role == TaskRole::Active)
-                        .map(|(_, thread)| thread)
-                        .filter(has_capacity),
-                    Placement::ProcessWithState => owners.find_map(|(_, thread)| {
-                        let siblings = self.processes[self.thread_slots[thread].0].iter().copied();
-                        [thread].into_iter().chain(siblings).find(has_capacity)
-                    }),
-                    Placement::Any => {
-                        self.by_load.iter().map(|(_, _, thread)| *thread).find(has_capacity)
-                    }
+                let Some(thread) = self.find_active_thread(task, placement, has_capacity) else {
+                    return true;
                 };
-                drop(owners);
-                let Some(thread) = found else { return true };
 
                 if self.assignment[thread].len() == quota {
+                    let (process, _) = self.thread_slots[thread];
                     remainder -= 1;
-                    process_remainder[self.thread_slots[thread].0] -= 1;
+                    process_remainder[process] -= 1;
                 }
                 self.assign_task(thread, TaskRole::Active, task);
                 false
@@ -162,6 +149,31 @@ impl<'a> AssignmentBuilder<'a> {
         }
 
         assert!(unassigned.is_empty(), "every active task must be assigned");
+    }
+
+    /// The best thread with capacity that `placement` allows for an active task.
+    fn find_active_thread(
+        &self,
+        task: &Task,
+        placement: Placement,
+        has_capacity: impl Fn(usize) -> bool,
+    ) -> Option<usize> {
+        let mut owners = self.previous_owners_of(task);
+        match placement {
+            Placement::SameThread => {
+                let (role, owner) = owners.next()?;
+                (role == TaskRole::Active && has_capacity(owner)).then_some(owner)
+            }
+            Placement::ProcessWithState => owners.find_map(|(_, owner)| {
+                let (process, _) = self.thread_slots[owner];
+                let siblings = self.processes[process].iter().copied();
+                [owner].into_iter().chain(siblings).find(|thread| has_capacity(*thread))
+            }),
+            Placement::Any => {
+                let mut least_loaded_first = self.by_load.iter().map(|(_, _, thread)| *thread);
+                least_loaded_first.find(|thread| has_capacity(*thread))
+            }
+        }
     }
 
     /// Assigns standby tasks. A thread keeps its previous tasks as standbys until it has `quota` tasks in total.

@@ -146,31 +146,40 @@ impl StreamsGroup {
         }
 
         // An older epoch is accepted if the member has owned the task of every committed partition since that epoch.
-        let owned_all_since_epoch = || {
-            commit.topics.iter().all(|topic| {
-                let Some(reader) = self.subtopology_for_topic(&topic.topic) else { return false };
-                topic.partitions.iter().all(|it| {
-                    let subtopology = reader.subtopology_id.clone();
-                    let partition = it.partition.to_wire();
-                    let task = (TaskRole::Active, Task { subtopology, partition });
-                    current
-                        .assigned
-                        .get(&task)
-                        .or_else(|| current.revoking.get(&task))
-                        .is_some_and(|since| *since <= epoch)
-                })
-            })
-        };
-        if epoch == current.epoch || (epoch < current.epoch && owned_all_since_epoch()) {
+        if epoch == current.epoch
+            || (epoch < current.epoch && self.has_owned_tasks_since(current, commit, epoch))
+        {
             return Ok(());
         }
 
         // Before TxnOffsetCommit v6, Java's producer treats `STALE_MEMBER_EPOCH` as fatal.
-        Err(if !commit.knows_group_id_not_found {
-            GroupError::IllegalGeneration
-        } else {
+        Err(if commit.knows_group_id_not_found {
             GroupError::StaleMemberEpoch
+        } else {
+            GroupError::IllegalGeneration
         })
+    }
+
+    fn has_owned_tasks_since(
+        &self,
+        current: &CurrentAssignment,
+        commit: &OffsetCommit,
+        epoch: Epoch,
+    ) -> bool {
+        for topic in &commit.topics {
+            let Some(reader) = self.subtopology_for_topic(&topic.topic) else { return false };
+            for committed in &topic.partitions {
+                let subtopology = reader.subtopology_id.clone();
+                let partition = committed.partition.to_wire();
+                let task = (TaskRole::Active, Task { subtopology, partition });
+                let owned_since =
+                    current.assigned.get(&task).or_else(|| current.revoking.get(&task));
+                if owned_since.is_none_or(|since| *since > epoch) {
+                    return false;
+                }
+            }
+        }
+        true
     }
 
     /// Validates an offset fetch. Requests without a member id and epoch are always allowed.

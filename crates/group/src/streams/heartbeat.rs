@@ -29,8 +29,22 @@ use crate::types::{Epoch, MemberId, Now};
 /// The heartbeat interval while the member is waiting for tasks.
 const FAST_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A rejected heartbeat: `Ok` holds an `InvalidRequest` or `InvalidTopology` response, and `Err` a [`GroupError`].
-pub(crate) type HeartbeatRejection = Result<StreamsResponse, RequestRejection>;
+/// Why a heartbeat is rejected.
+pub(crate) enum HeartbeatRejection {
+    InvalidRequest(String),
+    InvalidTopology(String),
+    Group(RequestRejection),
+}
+
+impl HeartbeatRejection {
+    pub(crate) fn into_response(self) -> Result<StreamsResponse, RequestRejection> {
+        match self {
+            Self::InvalidRequest(text) => Ok(StreamsResponse::InvalidRequest(text)),
+            Self::InvalidTopology(text) => Ok(StreamsResponse::InvalidTopology(text)),
+            Self::Group(rejection) => Err(rejection),
+        }
+    }
+}
 
 /// Validates a heartbeat and returns the resolved topology that the group will use; empty if the member is leaving.
 pub(crate) fn check_heartbeat(
@@ -42,65 +56,81 @@ pub(crate) fn check_heartbeat(
     identity: &StreamsIdentity,
 ) -> Result<Arc<ResolvedTopology>, HeartbeatRejection> {
     group.check_instance(heartbeat, identity.instance.as_ref())?;
-    check_member(group, config, heartbeat, identity).map_err(Err)?;
+    check_member(group, config, heartbeat, identity).map_err(HeartbeatRejection::Group)?;
     if matches!(heartbeat.epoch, Epoch::LEFT | Epoch::AWAY) {
         return Ok(Arc::default());
     }
 
-    let invalid = |text| Ok(StreamsResponse::InvalidTopology(text));
-    heartbeat.topology.iter().try_for_each(validate).map_err(invalid)?;
+    if let Some(topology) = &heartbeat.topology {
+        validate(topology).map_err(HeartbeatRejection::InvalidTopology)?;
+    }
     let new = group.new_topology(heartbeat);
     if new.is_some() && !group.is_empty() && group.topology.is_some() {
         let text = "The topology differs from the one that the group's members are running. Stop all members before \
              changing the topology.";
-        return Err(Ok(StreamsResponse::InvalidRequest(text.to_owned())));
+        return Err(HeartbeatRejection::InvalidRequest(text.to_owned()));
     }
 
-    let previous = if new.is_none() { group.resolved_topology.as_ref() } else { None };
-    let cached = previous.filter(|previous| {
-        previous.version == topics.image.version()
-            && previous.expanded.as_ref().is_none_or(|expanded| !expanded.has_expired(now.mono))
-    });
-    let resolved = match (cached, new.or(group.topology.as_ref())) {
-        (Some(resolved), _) => resolved.clone(),
-        (None, Some(topology)) => {
-            let mut expanded = previous.and_then(|it| it.expanded.clone());
-            if has_regex(topology)
-                && expanded.as_ref().is_none_or(|it| !it.is_current(now.mono, topics))
-            {
-                // As in consumer groups, the permissions of this heartbeat's sender apply to the whole group.
-                let expires = now.mono.after(config.consumer_regex_refresh_interval);
-                let new = ExpandedTopology::expand(topology, topics, &identity.view, expires);
-                expanded = Some(Arc::new(new.map_err(invalid)?));
-            }
-            Arc::new(
-                ResolvedTopology::resolve(topology, expanded.as_ref(), topics).map_err(invalid)?,
-            )
-        }
-        // The group has no topology because its record was corrupt. Fence the member, so that it resends the topology.
-        (None, None) => return Err(Err(GroupError::FencedMemberEpoch.into())),
-    };
+    let resolved = resolve_topology(group, new, config, topics, now, identity)?;
 
     // With regular expressions, a member may still own the tasks of a topic that no longer matches.
     let knows_all_tasks = resolved.not_ready_status.is_none() && resolved.expanded.is_none();
-    if !knows_all_tasks {
-        return Ok(resolved);
+    if knows_all_tasks && let Some(owned) = &heartbeat.owned {
+        check_tasks_exist(owned, &resolved).map_err(HeartbeatRejection::InvalidRequest)?;
+    }
+    Ok(resolved)
+}
+
+/// Resolves the `new` topology, or else the group's own, whose previous resolution is reused while it is current.
+fn resolve_topology(
+    group: &StreamsGroup,
+    new: Option<&Topology>,
+    config: &GroupConfig,
+    topics: &mut TopicMetadata,
+    now: Now,
+    identity: &StreamsIdentity,
+) -> Result<Arc<ResolvedTopology>, HeartbeatRejection> {
+    let previous = if new.is_none() { group.resolved_topology.as_ref() } else { None };
+    if let Some(previous) = previous
+        && previous.version == topics.image.version()
+        && previous.expanded.as_ref().is_none_or(|expanded| !expanded.has_expired(now.mono))
+    {
+        return Ok(previous.clone());
     }
 
-    for (_, task) in heartbeat.owned.iter().flatten() {
+    let Some(topology) = new.or(group.topology.as_ref()) else {
+        // The group has no topology because its record was corrupt. Fence the member, so that it resends the topology.
+        return Err(HeartbeatRejection::Group(GroupError::FencedMemberEpoch.into()));
+    };
+
+    let mut expanded = previous.and_then(|previous| previous.expanded.clone());
+    if has_regex(topology) && expanded.as_ref().is_none_or(|it| !it.is_current(now.mono, topics)) {
+        // As in consumer groups, the permissions of this heartbeat's sender apply to the whole group.
+        let expires = now.mono.after(config.consumer_regex_refresh_interval);
+        let refreshed = ExpandedTopology::expand(topology, topics, &identity.view, expires)
+            .map_err(HeartbeatRejection::InvalidTopology)?;
+        expanded = Some(Arc::new(refreshed));
+    }
+
+    let resolved = ResolvedTopology::resolve(topology, expanded.as_ref(), topics)
+        .map_err(HeartbeatRejection::InvalidTopology)?;
+    Ok(Arc::new(resolved))
+}
+
+fn check_tasks_exist(tasks: &Tasks, resolved: &ResolvedTopology) -> Result<(), String> {
+    for (_, task) in tasks {
         let id = &task.subtopology;
         let partition = task.partition;
-        let text = match resolved.tasks.get(id) {
-            Some((count, _)) if (0..*count).contains(&partition) => continue,
-            Some((count, _)) => format!(
-                "Task {partition} for subtopology {id} is invalid. Number of tasks for this subtopology: {count}"
-            ),
-            None => format!("Subtopology {id} does not exist in the topology."),
+        let Some((count, _)) = resolved.tasks.get(id) else {
+            return Err(format!("Subtopology {id} does not exist in the topology."));
         };
-        return Err(Ok(StreamsResponse::InvalidRequest(text)));
+        if !(0..*count).contains(&partition) {
+            return Err(format!(
+                "Task {partition} for subtopology {id} is invalid. Number of tasks for this subtopology: {count}"
+            ));
+        }
     }
-
-    Ok(resolved)
+    Ok(())
 }
 
 fn check_member(
@@ -246,22 +276,17 @@ impl GroupEditor<'_, StreamsGroup> {
             return StreamsAssignment { epoch: heartbeat.epoch, ..Default::default() };
         }
 
-        heartbeat
-            .offsets
-            .iter()
-            .for_each(|reported| self.group.update_task_offsets(id, reported, &resolved));
+        if let Some(reported) = &heartbeat.offsets {
+            self.group.update_task_offsets(id, reported, &resolved);
+        }
         let has_changed =
             self.update_member(heartbeat, instance) || self.group.has_caught_up(id, &settings);
 
         if let Some(new) = self.group.new_topology(heartbeat) {
             self.apply(Change::Topology(Some(new.clone())));
         }
-        if self
-            .group
-            .resolved_topology
-            .replace(resolved.clone())
-            .is_none_or(|old| old.hash != resolved.hash)
-        {
+        let previous = self.group.resolved_topology.replace(resolved.clone());
+        if previous.is_none_or(|previous| previous.hash != resolved.hash) {
             self.group.endpoints = None;
         }
 
@@ -283,13 +308,14 @@ impl GroupEditor<'_, StreamsGroup> {
         // after two intervals.
         let is_waiting = resolved.not_ready_status.is_none()
             && (delay.is_some() || current.state == MemberState::Unreleased);
+        let mut interval = settings.times.heartbeat_interval;
+        if is_waiting {
+            interval = interval.min(FAST_HEARTBEAT_INTERVAL);
+        }
+
         StreamsAssignment {
             epoch: current.epoch,
-            interval: settings.times.heartbeat_interval.min(if is_waiting {
-                FAST_HEARTBEAT_INTERVAL
-            } else {
-                Duration::MAX
-            }),
+            interval,
             recovery_lag: settings.recovery_lag,
             offsets_interval: settings.offsets_interval,
             tasks: (!is_up_to_date).then(|| current.assigned_tasks()),

@@ -50,6 +50,24 @@ impl CurrentAssignment {
     pub(super) fn is_reconciled_to(&self, epoch: Epoch) -> bool {
         (self.state, self.epoch) == (MemberState::Stable, epoch)
     }
+
+    /// Whether the member may still own one of `tasks`: `owned` lists one, or `owned` is unknown.
+    fn may_still_own(&self, tasks: &AssignedTasks, owned: Option<&Tasks>) -> bool {
+        let Some(owned) = owned else { return !tasks.is_empty() };
+
+        // Check every role, because a member that has missed a promotion still reports the task in its former role.
+        for (_, task) in tasks.keys() {
+            for role in TaskRole::ALL {
+                let key = (role, task.clone());
+                if owned.contains(&key)
+                    && (tasks.contains_key(&key) || !self.assigned.contains_key(&key))
+                {
+                    return true;
+                }
+            }
+        }
+        false
+    }
 }
 
 pub(super) fn as_active(task: &Task) -> (TaskRole, Task) {
@@ -68,20 +86,10 @@ impl StreamsGroup {
         let old = self.current_assignments.get(id).unwrap_or(&initial);
         let target_epoch = self.assignment_epoch();
 
-        let may_own = |tasks: &AssignedTasks| {
-            // A member that has missed a promotion still reports the task in its former role.
-            let reports = |owned: &Tasks, task: &Task| {
-                let mut roles = TaskRole::ALL.into_iter().map(|role| (role, task.clone()));
-                roles.any(|key| {
-                    owned.contains(&key)
-                        && (tasks.contains_key(&key) || !old.assigned.contains_key(&key))
-                })
-            };
-            tasks.keys().any(|(_, task)| owned.is_none_or(|owned| reports(owned, task)))
-        };
-
         let is_new = !self.current_assignments.contains_key(id);
-        if (old.is_reconciled_to(target_epoch) && !is_new) || may_own(&old.revoking) {
+        if (old.is_reconciled_to(target_epoch) && !is_new)
+            || old.may_still_own(&old.revoking, owned)
+        {
             return None;
         }
 
@@ -93,7 +101,7 @@ impl StreamsGroup {
 
         let (mut assigned, revoking): (AssignedTasks, AssignedTasks) =
             old.assigned.clone().into_iter().partition(|(key, _)| is_in_target(key));
-        if may_own(&revoking) {
+        if old.may_still_own(&revoking, owned) {
             // If this revocation directly follows another, bump the epoch, so that the earlier revocation's timer
             // cannot fence the member.
             let epoch = if old.revoking.is_empty() {

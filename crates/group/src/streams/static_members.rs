@@ -4,7 +4,7 @@ use ottla_codec::Str;
 
 use super::reconcile::{AssignedTasks, CurrentAssignment, MemberState};
 use super::{Change, HeartbeatRejection, Member, StreamsGroup};
-use crate::api::{GroupError, RequestRejection, StreamsHeartbeat, StreamsResponse};
+use crate::api::{GroupError, RequestRejection, StreamsHeartbeat};
 use crate::editor::GroupEditor;
 use crate::types::{Epoch, MemberId};
 
@@ -15,8 +15,10 @@ impl StreamsGroup {
         heartbeat: &StreamsHeartbeat,
         instance: Option<&Str>,
     ) -> Result<(), HeartbeatRejection> {
-        let invalid = |text| Err(Ok(StreamsResponse::InvalidRequest(text)));
-        let reject = |error, text: String| Err(Err(RequestRejection::new(error, text)));
+        let invalid = |text| Err(HeartbeatRejection::InvalidRequest(text));
+        let reject = |error, text: String| {
+            Err(HeartbeatRejection::Group(RequestRejection::new(error, text)))
+        };
         let id = &heartbeat.member;
         let is_join = heartbeat.epoch == Epoch(0);
 

@@ -165,11 +165,7 @@ impl ResolvedTopology {
             ..Self::default()
         };
 
-        let sources = subtopologies.iter().flat_map(|it| &it.source_topics);
-        let unmatched = subtopologies.iter().filter(|it| input_topics(it).next().is_none());
-        let unmatched = unmatched.flat_map(|it| &it.source_topic_regex);
-        let absent: BTreeSet<_> =
-            sources.filter(|name| topics.find(name).is_none()).chain(unmatched).collect();
+        let absent = missing_sources(subtopologies, topics);
         if !absent.is_empty() {
             let text =
                 format!("Source topics {} are missing.", summarize_names(absent.into_iter()));
@@ -177,14 +173,13 @@ impl ResolvedTopology {
             return Ok(resolved);
         }
 
-        if let Err(text) = resolved.derive_tasks(
-            subtopologies,
-            topics,
-            repartition_topic_partition_counts(subtopologies, topics)?,
-        ) {
+        let counts = repartition_topic_partition_counts(subtopologies, topics)?;
+        if let Err(text) = resolved.derive_tasks(subtopologies, topics, counts) {
             resolved.not_ready_status = Some((StreamsStatus::IncorrectlyPartitionedTopics, text));
         }
-        if resolved.tasks.values().map(|(count, _)| i64::from(*count)).sum::<i64>() > TASKS_MAX {
+
+        let task_count: i64 = resolved.tasks.values().map(|(count, _)| i64::from(*count)).sum();
+        if task_count > TASKS_MAX {
             return Err(format!("The topology has more than {TASKS_MAX} tasks."));
         }
 
@@ -202,12 +197,10 @@ impl ResolvedTopology {
         mut counts: PartitionCounts,
     ) -> Result<(), String> {
         for subtopology in subtopologies {
-            for group in subtopology
-                .copartition_groups
-                .iter()
-                .filter_map(|group| copartitioned_topics(subtopology, group))
-            {
-                enforce_copartitioning(&group, topics, &mut counts)?;
+            for group in &subtopology.copartition_groups {
+                if let Some(copartitioned) = copartitioned_topics(subtopology, group) {
+                    enforce_copartitioning(&copartitioned, topics, &mut counts)?;
+                }
             }
         }
 
@@ -227,9 +220,9 @@ impl ResolvedTopology {
             for (topic, expected) in repartitions.chain(changelogs) {
                 let name = &topic.name;
                 match partition_count(topics, name) {
-                    None => drop(
-                        missing.insert(name, TopicInfo { partitions: expected, ..topic.clone() }),
-                    ),
+                    None => {
+                        missing.insert(name, TopicInfo { partitions: expected, ..topic.clone() });
+                    }
                     Some(found) if found == expected => {}
                     Some(found) => {
                         return Err(format!(
@@ -250,6 +243,18 @@ impl ResolvedTopology {
         self.missing_internal_topics = missing.into_values().collect();
         Ok(())
     }
+}
+
+/// The source topics that do not exist, and the regular expressions of the subtopologies that have no input topic.
+fn missing_sources<'a>(subtopologies: &'a [Subtopology], topics: &dyn Topics) -> BTreeSet<&'a Str> {
+    let mut missing = BTreeSet::new();
+    for subtopology in subtopologies {
+        missing.extend(subtopology.source_topics.iter().filter(|name| topics.find(name).is_none()));
+        if input_topics(subtopology).next().is_none() {
+            missing.extend(&subtopology.source_topic_regex);
+        }
+    }
+    missing
 }
 
 /// Computes the partition count of every repartition source topic.

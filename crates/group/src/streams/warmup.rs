@@ -84,27 +84,33 @@ impl StreamsGroup {
                 && targets.contains_key(from)
                 && !self.is_within_recovery_lag(&to, &task, settings)
             {
-                moves.push((!is_warming, task, from, to));
+                let is_new_move = !is_warming;
+                moves.push((is_new_move, task, from, to));
             }
         }
+        // `false` sorts first, so the tasks that are already warming up keep their warm-up tasks.
         moves.sort();
 
         let mut threads: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        self.members.keys().for_each(|id| threads.entry(process(id)).or_default().push(id));
+        for id in self.members.keys() {
+            threads.entry(process(id)).or_default().push(id);
+        }
 
         for (position, (_, task, from, to)) in moves.into_iter().enumerate() {
-            let mut change = |id: &MemberId, old, new: Option<TaskRole>| {
-                let Some(tasks) = targets.get_mut(id) else { return };
-                tasks.remove(&(old, task.clone()));
-                tasks.extend(new.map(|role| (role, task.clone())));
-            };
-            change(
-                &to,
-                TaskRole::Active,
-                (position < settings.warmups).then_some(TaskRole::Warmup),
-            );
+            if let Some(tasks) = targets.get_mut(&to) {
+                tasks.remove(&(TaskRole::Active, task.clone()));
+                if position < settings.warmups {
+                    tasks.insert((TaskRole::Warmup, task.clone()));
+                }
+            }
+
+            // The current owner keeps the task, so no thread of its process may have it as a standby.
             for thread in threads.get(&process(from)).into_iter().flatten() {
-                change(thread, TaskRole::Standby, (*thread == from).then_some(TaskRole::Active));
+                let Some(tasks) = targets.get_mut(*thread) else { continue };
+                tasks.remove(&(TaskRole::Standby, task.clone()));
+                if *thread == from {
+                    tasks.insert((TaskRole::Active, task.clone()));
+                }
             }
         }
     }

@@ -92,6 +92,7 @@ fn parse(argument: &str, salt: [u8; 16]) -> Result<Record, ScramArgumentError> {
     let mechanism = ScramMechanism::from_name(mechanism).ok_or(E::Mechanism)?;
     let config = config.strip_prefix('[').ok_or(E::Start)?;
     let mut parts = parse_components(config.strip_suffix(']').ok_or(E::End)?)?;
+
     let name = parts.remove("name").ok_or(E::Missing("'name'"))?;
     let given_salt = parts.remove("salt").map(|text| BASE64.decode(text).map_err(|_| E::Salt));
     let given_salt = given_salt.transpose()?;
@@ -101,6 +102,7 @@ fn parse(argument: &str, salt: [u8; 16]) -> Result<Record, ScramArgumentError> {
     };
     let password = parts.remove("password");
     let salted = parts.remove("saltedpassword");
+
     if password.is_none() && salted.is_none() {
         return Err(E::Missing("one of 'password' or 'saltedpassword'"));
     }
@@ -116,6 +118,7 @@ fn parse(argument: &str, salt: [u8; 16]) -> Result<Record, ScramArgumentError> {
     if iterations > ScramMechanism::MAX_ITERATIONS {
         return Err(E::IterationsRange("<= 16384", mechanism));
     }
+
     let salt = given_salt.map_or_else(|| Bytes::copy_from_slice(&salt), Bytes::from);
     let salted = match (password, salted) {
         (Some(""), _) => return Err(E::Empty),
@@ -131,6 +134,7 @@ fn parse(argument: &str, salt: [u8; 16]) -> Result<Record, ScramArgumentError> {
     if salted.is_empty() {
         return Err(E::Empty);
     }
+
     let credential = ScramCredential::new(mechanism, salt, &salted, iterations);
     Ok(Record::new(credential.to_record(mechanism, name)))
 }

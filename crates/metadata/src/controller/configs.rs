@@ -272,16 +272,20 @@ impl ControllerOperation<'_> {
             ));
         }
 
-        let requested = value.map(str::trim).filter(|value| !value.is_empty() && !forwarded)?;
+        let requested = value?.trim();
+        if requested.is_empty() || forwarded {
+            return None;
+        }
+
         let current = old.get(CORDONED).map_or("", String::as_str).trim();
         let current: Vec<&str> = current.split(',').map(str::trim).collect();
-        let subset = requested.split(',').all(|dir| current.contains(&dir.trim()));
-        (!subset).then(|| {
-            format!(
-                "When updating {CORDONED} via controllers,  the new value must be a subset of the \
-                 current configuration value."
-            )
-        })
+        if requested.split(',').all(|dir| current.contains(&dir.trim())) {
+            return None;
+        }
+        Some(format!(
+            "When updating {CORDONED} via controllers,  the new value must be a subset of the \
+             current configuration value."
+        ))
     }
 
     fn check_resource_exists(&self, resource: &ConfigResource) -> Outcome {

@@ -101,68 +101,97 @@ impl<'a> PartitionChangeBuilder<'a> {
             partition_id: self.partition.to_wire(),
             ..Default::default()
         };
+
         self.complete_reassignment();
         if self.resets_isr {
             self.elr.clear();
         } else if elr_enabled {
             self.update_elr(op.min_isr(self.topic));
         }
-        let may_lead = |node: NodeId| {
-            Some(node) != filter.excluded
-                && Some(node) != filter.excluded_unclean
-                && (Some(node) == filter.included || op.image.is_active(node))
-                && op.image.broker(node).is_some_and(|broker| {
-                    let dir = self.state.directory(node).unwrap_or(DirectoryId::UNASSIGNED);
-                    // A replica whose current directory is offline may lead if this change assigns it an online one.
-                    let assigned_online = self.directory.is_some_and(|(assignee, dir)| {
-                        assignee == node && broker.has_online_dir(dir)
-                    });
-                    assigned_online || broker.has_online_dir(dir)
-                })
-        };
-        let is_reported = |node: &NodeId| {
-            let key = (self.topic, self.partition);
-            op.recoveries.reported_log(&op.image, key, self.state, *node).is_some()
-        };
-        let may_report =
-            |node: &NodeId| op.image.is_active(*node) && !op.hints.heartbeat_senders.contains(node);
-        let use_last_known = elr_enabled
-            && !self.state.last_known_elr.iter().any(|node| is_reported(node) || may_report(node));
 
-        let mut elected = self.elect(use_last_known, &may_lead);
-        let in_maintenance = |node| BrokerMode::Maintenance.applies_to(&op.image, node);
-        if elected.0.is_some_and(in_maintenance) {
-            let (other, is_unclean) =
-                self.elect(use_last_known, &|node| may_lead(node) && !in_maintenance(node));
-            // The last known leader probably has the most records, so no other unclean choice is as safe.
-            let is_last_known =
-                use_last_known && self.state.last_known_elr.first() == elected.0.as_ref();
-            if other.is_some() && (!is_unclean || (elected.1 && !is_last_known)) {
-                elected = (other, is_unclean);
-            }
-        }
-        let (leader, unclean) = elected;
+        let (leader, unclean) = self.choose_leader(op, filter);
         self.set_leader_fields(&mut record, leader, unclean);
 
         // A leader that was elected from the ELR may be able to commit records without its other members.
         if !self.elr.is_empty() && self.isr.len() >= op.min_isr(self.topic) {
             self.elr.clear();
         }
+
+        // Setting the leader, even to the current one, bumps the leader epoch.
         let removes_replica = self.state.replicas.iter().any(|node| !self.replicas.contains(node));
         if record.leader == NO_LEADER_CHANGE && removes_replica {
             record.leader = NodeId::option_to_wire(self.state.leader);
         }
+
         self.set_isr_fields(op, &mut record, elr_enabled);
         self.set_assignment_fields(op, &mut record);
         if self.recovery != self.state.recovery {
             record.leader_recovery_state = self.recovery.code();
         }
+
         let no_op = PartitionChangeRecord {
             topic_id: record.topic_id,
             partition_id: record.partition_id,
             ..Default::default()
         };
         (record != no_op).then(|| Record::versioned(record, op.version.partition_record_version()))
+    }
+
+    /// Like [`Self::elect`], but avoids a broker in maintenance mode if another choice is equally safe.
+    fn choose_leader(
+        &self,
+        op: &ControllerOperation<'_>,
+        filter: LeaderFilter,
+    ) -> (Option<NodeId>, bool) {
+        let use_last_known = op.image.elr_enabled() && !self.expects_report_from_last_known(op);
+        let may_lead = |node| self.may_lead(op, filter, node);
+        let in_maintenance = |node| BrokerMode::Maintenance.applies_to(&op.image, node);
+
+        let (leader, is_unclean) = self.elect(use_last_known, &may_lead);
+        if !leader.is_some_and(in_maintenance) {
+            return (leader, is_unclean);
+        }
+
+        let (other, is_other_unclean) =
+            self.elect(use_last_known, &|node| may_lead(node) && !in_maintenance(node));
+        // The last known leader probably has the most records, so no other unclean choice is as safe.
+        let is_last_known = use_last_known && self.state.last_known_elr.first() == leader.as_ref();
+        let is_equally_safe = !is_other_unclean || (is_unclean && !is_last_known);
+        if other.is_some() && is_equally_safe {
+            (other, is_other_unclean)
+        } else {
+            (leader, is_unclean)
+        }
+    }
+
+    /// Whether the broker is acceptable as the leader, and the replica is in an online directory.
+    fn may_lead(&self, op: &ControllerOperation<'_>, filter: LeaderFilter, node: NodeId) -> bool {
+        if Some(node) == filter.excluded || Some(node) == filter.excluded_unclean {
+            return false;
+        }
+        if Some(node) != filter.included && !op.image.is_active(node) {
+            return false;
+        }
+        let Some(broker) = op.image.broker(node) else { return false };
+
+        let current_dir = self.state.directory(node).unwrap_or(DirectoryId::UNASSIGNED);
+        // A replica whose current directory is offline may lead if this change assigns it an online one.
+        let assigned_online = self
+            .directory
+            .is_some_and(|(assignee, dir)| assignee == node && broker.has_online_dir(dir));
+        assigned_online || broker.has_online_dir(current_dir)
+    }
+
+    /// Whether a last known leader has reported its log for unclean recovery, or may do so in its first heartbeat.
+    fn expects_report_from_last_known(&self, op: &ControllerOperation<'_>) -> bool {
+        let key = (self.topic, self.partition);
+        self.state.last_known_elr.iter().any(|node| {
+            let has_reported =
+                op.recoveries.reported_log(&op.image, key, self.state, *node).is_some();
+            let may_report =
+                op.image.is_active(*node) && !op.hints.heartbeat_senders.contains(node);
+            has_reported || may_report
+        })
     }
 
     /// Completes a reassignment if its new replicas are in sync.
@@ -285,6 +314,7 @@ impl<'a> PartitionChangeBuilder<'a> {
         record: &mut PartitionChangeRecord,
         elr_enabled: bool,
     ) {
+        // Only an unclean election has set the ISR so far.
         let unclean = record.isr.is_some();
         if unclean || !elr_enabled {
             self.elr.clear();
@@ -307,20 +337,25 @@ impl<'a> PartitionChangeBuilder<'a> {
         }
 
         if elr_enabled {
-            let last_known = &self.state.last_known_elr;
-            match (record.leader, self.state.leader) {
-                (NO_LEADER, Some(leader)) if last_known.is_empty() => {
-                    record.last_known_elr = Some(vec![leader.to_wire()]);
-                }
-                (leader, _) if leader >= 0 && !last_known.is_empty() => {
-                    record.last_known_elr = Some(Vec::new());
-                }
-                // The partition was offline before the feature was enabled.
-                (NO_LEADER_CHANGE, None) if last_known.is_empty() && self.isr.is_empty() => {
-                    record.last_known_elr = self.state.isr.first().map(|last| vec![last.to_wire()]);
-                }
-                _ => {}
+            self.set_last_known_elr(record);
+        }
+    }
+
+    /// Records the last leader when the partition becomes leaderless, and clears it when a leader is elected.
+    fn set_last_known_elr(&self, record: &mut PartitionChangeRecord) {
+        let last_known = &self.state.last_known_elr;
+        match (record.leader, self.state.leader) {
+            (NO_LEADER, Some(leader)) if last_known.is_empty() => {
+                record.last_known_elr = Some(vec![leader.to_wire()]);
             }
+            (leader, _) if leader >= 0 && !last_known.is_empty() => {
+                record.last_known_elr = Some(Vec::new());
+            }
+            // The partition was offline before the feature was enabled.
+            (NO_LEADER_CHANGE, None) if last_known.is_empty() && self.isr.is_empty() => {
+                record.last_known_elr = self.state.isr.first().map(|last| vec![last.to_wire()]);
+            }
+            _ => {}
         }
     }
 

@@ -267,35 +267,48 @@ impl ControllerOperation<'_> {
         let mut lost = Vec::new();
         let mut results = Vec::with_capacity(request.replicas.len());
         for (dir, id, partition) in request.replicas.iter().copied() {
-            let code = match self.image.topic_by_id(id).map(|t| t.partitions.get(&partition)) {
-                None => ErrorCode::UnknownTopicId,
-                Some(None) => ErrorCode::UnknownTopicOrPartition,
-                Some(Some(state)) if !state.replicas.contains(&request.broker) => {
-                    ErrorCode::NotLeaderOrFollower
-                }
-                Some(Some(state)) => {
-                    let state = Arc::clone(state);
-                    let mut change = PartitionChangeBuilder::new(&state, id, partition);
-                    change.directory = Some((request.broker, dir));
-                    if let Some(record) = change.build(self, LeaderFilter::default()) {
-                        self.push(record);
-                    }
-                    if dir == DirectoryId::LOST {
-                        lost.push((id, partition));
-                        self.hints.forget_formerly_eligible((id, partition), request.broker);
-                    } else if !broker.has_online_dir(dir) {
-                        offline.push((id, partition));
-                    }
-                    ErrorCode::None
+            let state = match self.replica_state(request.broker, id, partition) {
+                Ok(state) => state,
+                Err(code) => {
+                    results.push((dir, id, partition, code));
+                    continue;
                 }
             };
-            results.push((dir, id, partition, code));
+
+            let mut change = PartitionChangeBuilder::new(&state, id, partition);
+            change.directory = Some((request.broker, dir));
+            if let Some(record) = change.build(self, LeaderFilter::default()) {
+                self.push(record);
+            }
+
+            if dir == DirectoryId::LOST {
+                lost.push((id, partition));
+                self.hints.forget_formerly_eligible((id, partition), request.broker);
+            } else if !broker.has_online_dir(dir) {
+                offline.push((id, partition));
+            }
+            results.push((dir, id, partition, ErrorCode::None));
         }
 
         self.update_leaders_and_isrs(BrokerEvent::LeftIsr(request.broker), offline);
         // A replica in a lost directory no longer has all committed records.
         self.update_leaders_and_isrs(BrokerEvent::UncleanShutdown(request.broker), lost);
         Ok(Response::ReplicasAssigned(results))
+    }
+
+    /// The state of a partition that has a replica on `broker`.
+    fn replica_state(
+        &self,
+        broker: NodeId,
+        id: TopicId,
+        partition: PartitionIndex,
+    ) -> Result<Arc<PartitionState>, ErrorCode> {
+        let topic = self.image.topic_by_id(id).ok_or(ErrorCode::UnknownTopicId)?;
+        let state = topic.partitions.get(&partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        if !state.replicas.contains(&broker) {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+        Ok(Arc::clone(state))
     }
 }
 

@@ -235,45 +235,60 @@ impl ControllerOperation<'_> {
             .last_known_elr
             .first()
             .filter(|node| !state.has_eligible_replica() && !self.hints.is_restored(key, **node));
-        let may_elect = match last_leader.and_then(log) {
-            Some(intact) if intact.condition == LogCondition::Intact => {
-                let complete = |other: &ReplicaLog| {
-                    other.condition != LogCondition::Incomplete
-                        && (std::ptr::eq(other, intact) || other.contains(intact))
-                };
-                let candidate = self.longest_log(key, state, complete)?;
-                if !live_wait_over {
-                    return None;
-                }
-                return Some(RecoveryCandidate {
-                    recovery: LeaderRecovery::Recovered,
-                    ..candidate
-                });
+        let last_leader_log = last_leader.and_then(log);
+
+        // The last leader's intact log has all committed records, and so does any log that contains it.
+        if let Some(intact) = last_leader_log
+            && intact.condition == LogCondition::Intact
+        {
+            if !live_wait_over {
+                return None;
             }
-            Some(log) if log.condition == LogCondition::Uncertain => {
-                self.config.session_timeout * POWER_LOSS_WAIT_SESSIONS <= waited
-            }
-            _ => false,
-        };
-        let may_elect =
-            may_elect || state.replicas.iter().all(is_ready) || unclean && live_wait_over;
+            let is_complete = |other: &ReplicaLog| {
+                other.condition != LogCondition::Incomplete
+                    && (std::ptr::eq(other, intact) || other.contains(intact))
+            };
+            let candidate = self.longest_log(key, state, is_complete)?;
+            return Some(RecoveryCandidate { recovery: LeaderRecovery::Recovered, ..candidate });
+        }
+
+        let lost_power = last_leader_log.is_some_and(|it| it.condition == LogCondition::Uncertain);
+        let power_loss_wait_over =
+            lost_power && waited >= self.config.session_timeout * POWER_LOSS_WAIT_SESSIONS;
+        let may_elect = power_loss_wait_over
+            || state.replicas.iter().all(is_ready)
+            || (unclean && live_wait_over);
         if !may_elect {
             return None;
         }
 
-        // A repair may still save records that only an unreadable log has, so discarding them is the operator's decision.
-        let unreadable =
-            state.replicas.iter().filter_map(log).filter(|it| it.directory == DirectoryId::LOST);
-        let committed = unreadable.map(|it| it.end);
-        let known =
-            committed.clone().filter(|it| it.to_wire() < i64::MAX).max().unwrap_or_default();
-        let possible = committed.max().unwrap_or_default();
-
         // After a power loss, not even a replica that is down is waited for.
-        let accepts_loss = unclean
-            || last_leader.and_then(log).is_some_and(|it| it.condition == LogCondition::Uncertain);
-        self.longest_complete_log(key, state, known)
-            .or_else(|| self.longest_log(key, state, |it| accepts_loss || possible <= it.end))
+        let accepts_loss = unclean || lost_power;
+        self.longest_log_covering_unreadable(key, state, accepts_loss)
+    }
+
+    /// The longest log that covers the committed records of the logs that cannot be opened. A repair may still save
+    /// records that only such a log has, so discarding them requires `accepts_loss`.
+    fn longest_log_covering_unreadable(
+        &self,
+        key: PartitionKey,
+        state: &PartitionState,
+        accepts_loss: bool,
+    ) -> Option<RecoveryCandidate> {
+        let unreadable_ends = state
+            .replicas
+            .iter()
+            .filter_map(|node| self.recoveries.reported_log(&self.image, key, state, *node))
+            .filter(|log| log.directory == DirectoryId::LOST)
+            .map(|log| log.end);
+        // An end of `i64::MAX` means that it is unknown.
+        let known_ends = unreadable_ends.clone().filter(|end| end.to_wire() < i64::MAX);
+        let known_committed = known_ends.max().unwrap_or_default();
+        let possibly_committed = unreadable_ends.max().unwrap_or_default();
+
+        self.longest_complete_log(key, state, known_committed).or_else(|| {
+            self.longest_log(key, state, |log| accepts_loss || possibly_committed <= log.end)
+        })
     }
 
     fn intact_dropped_elr_member(
@@ -330,6 +345,7 @@ impl ControllerOperation<'_> {
         state: &PartitionState,
         accept: impl Fn(&ReplicaLog) -> bool,
     ) -> Option<RecoveryCandidate> {
+        // Reversed, because `max_by_key` returns the last of several equal elements.
         let reported = state.replicas.iter().rev().filter_map(|node| {
             let log = self.recoveries.reported_log(&self.image, key, state, *node)?;
             let broker = self.image.broker(*node)?;
@@ -347,11 +363,9 @@ impl ControllerOperation<'_> {
                     .is_some_and(|it| it.is_active() && it.has_online_dir(dir))
         };
         let has_unreported = state.replicas.iter().any(is_unreported);
-        let accept = |log: &ReplicaLog| {
-            accept(log) && !(has_unreported && log.condition == LogCondition::Incomplete)
-        };
-        let rank = |log: &ReplicaLog| (log.sort_key(), log.condition == LogCondition::Intact);
-        let accepted = Vec::from_iter(reported.filter(|(_, log)| accept(log)));
+        let is_skipped =
+            |log: &ReplicaLog| has_unreported && log.condition == LogCondition::Incomplete;
+        let accepted = Vec::from_iter(reported.filter(|(_, log)| accept(log) && !is_skipped(log)));
 
         // A log whose records were all deleted has no epochs, but everything below its end offset was committed. A
         // non-empty log that does not extend past that offset has nothing newer, so skip it.
@@ -360,6 +374,7 @@ impl ControllerOperation<'_> {
         let is_current = |log: &ReplicaLog| log.epochs.is_empty() || deleted_to < log.end;
         let current = accepted.into_iter().filter(|(_, log)| is_current(log));
 
+        let rank = |log: &ReplicaLog| (log.sort_key(), log.condition == LogCondition::Intact);
         let (node, log) = current.max_by_key(|(_, log)| rank(log))?;
         Some(RecoveryCandidate {
             node,

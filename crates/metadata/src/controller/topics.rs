@@ -5,7 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_types::{
-    DirectoryId, ErrorCode, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TopicId, TopicName,
+    DirectoryId, ErrorCode, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TopicId,
+    TopicName, Uuid,
 };
 
 use super::broker_modes::{BrokerMode, format_broker_ids};
@@ -332,11 +333,8 @@ impl ControllerOperation<'_> {
         let duplicate_names = find_duplicates(names.filter_map(|topic| topic.name.as_deref()));
         let ids = request.iter().filter(|topic| topic.name.is_none()).map(|topic| topic.id);
         let duplicate_ids = find_duplicates(ids.clone());
-        let ids: BTreeSet<TopicId> = ids.filter(|id| !duplicate_ids.contains(id)).collect();
 
-        let mut results: Vec<DeletedTopic> = Vec::with_capacity(request.len());
-        let mut reported = BTreeSet::new();
-        // If a topic is given both by name and by id, only the entry with its name gets a result.
+        let by_id: BTreeSet<TopicId> = ids.filter(|id| !duplicate_ids.contains(id)).collect();
         let by_name: BTreeSet<TopicId> = request
             .iter()
             .filter_map(|topic| {
@@ -345,20 +343,27 @@ impl ControllerOperation<'_> {
             .filter_map(|name| self.image.topic(name).map(|topic| topic.id))
             .collect();
 
+        let mut results: Vec<DeletedTopic> = Vec::with_capacity(request.len());
+        let mut reported = BTreeSet::new();
         for topic in request {
             let is_duplicate = match topic.name.as_deref() {
                 Some(name) => topic.id.0.is_zero() && duplicate_names.contains(name),
                 None => !topic.id.0.is_zero() && duplicate_ids.contains(&topic.id),
             };
-            if !is_duplicate {
-                if topic.name.is_some() || !by_name.contains(&topic.id) {
-                    results.push(self.delete_topic(topic, &ids));
+            if is_duplicate {
+                // All copies of a duplicate share one result.
+                if reported.insert((topic.name.clone(), topic.id)) {
+                    let field = if topic.name.is_some() { "name" } else { "id" };
+                    let text = format!("Duplicate topic {field}.");
+                    let result = Err(ApiError::new(ErrorCode::InvalidRequest, text));
+                    results.push(DeletedTopic { name: topic.name.clone(), id: topic.id, result });
                 }
-            } else if reported.insert((topic.name.clone(), topic.id)) {
-                let field = if topic.name.is_some() { "name" } else { "id" };
-                let text = format!("Duplicate topic {field}.");
-                let result = Err(ApiError::new(ErrorCode::InvalidRequest, text));
-                results.push(DeletedTopic { name: topic.name.clone(), id: topic.id, result });
+                continue;
+            }
+
+            // If a topic is given both by name and by id, only the entry with its name gets a result.
+            if topic.name.is_some() || !by_name.contains(&topic.id) {
+                results.push(self.delete_topic(topic, &by_id));
             }
         }
 
@@ -366,47 +371,41 @@ impl ControllerOperation<'_> {
     }
 
     fn delete_topic(&mut self, topic: &TopicSelector, by_id: &BTreeSet<TopicId>) -> DeletedTopic {
-        let invalid = |text: &str| Err(ApiError::new(ErrorCode::InvalidRequest, text));
-        let topic_result = |name, id, result: Outcome| DeletedTopic { name, id, result };
-        let name = topic.name.clone();
-        match (&topic.name, topic.id.0.is_zero()) {
-            (None, true) => {
-                topic_result(None, topic.id, invalid("Neither topic name nor id were specified."))
-            }
-            (Some(_), false) => {
-                let text = "You may not specify both topic name and topic id.";
-                topic_result(name, topic.id, invalid(text))
-            }
-            (None, false) => match self.image.topic_by_id(topic.id).map(|t| t.name.to_string()) {
-                None => {
-                    let text = "This server does not host this topic ID.";
-                    topic_result(
-                        None,
-                        topic.id,
-                        Err(ApiError::new(ErrorCode::UnknownTopicId, text)),
-                    )
-                }
-                Some(topic_name) => {
-                    let result = self.remove_topic(topic.id);
-                    topic_result(Some(topic_name), topic.id, result)
-                }
-            },
-            (Some(requested_name), true) => {
-                match self.image.topic(requested_name).map(|topic| topic.id) {
-                    None => {
-                        let text = "This server does not host this topic-partition.";
-                        let error = ApiError::new(ErrorCode::UnknownTopicOrPartition, text);
-                        topic_result(name, topic.id, Err(error))
-                    }
-                    Some(id) if by_id.contains(&id) => {
-                        let text =
-                            "The provided topic name maps to an ID that was already supplied.";
-                        topic_result(name, id, invalid(text))
-                    }
-                    Some(id) => topic_result(name, id, self.remove_topic(id)),
-                }
-            }
-        }
+        let has_id = !topic.id.0.is_zero();
+        let text = match &topic.name {
+            Some(name) if !has_id => return self.delete_topic_by_name(name, by_id),
+            None if has_id => return self.delete_topic_by_id(topic.id),
+            Some(_) => "You may not specify both topic name and topic id.",
+            None => "Neither topic name nor id were specified.",
+        };
+        let result = Err(ApiError::new(ErrorCode::InvalidRequest, text));
+        DeletedTopic { name: topic.name.clone(), id: topic.id, result }
+    }
+
+    fn delete_topic_by_id(&mut self, id: TopicId) -> DeletedTopic {
+        let Some(name) = self.image.topic_by_id(id).map(|topic| topic.name.to_string()) else {
+            let text = "This server does not host this topic ID.";
+            let result = Err(ApiError::new(ErrorCode::UnknownTopicId, text));
+            return DeletedTopic { name: None, id, result };
+        };
+        DeletedTopic { name: Some(name), id, result: self.remove_topic(id) }
+    }
+
+    /// `by_id` holds the topics that the same request names by id.
+    fn delete_topic_by_name(&mut self, name: &str, by_id: &BTreeSet<TopicId>) -> DeletedTopic {
+        let Some(id) = self.image.topic(name).map(|topic| topic.id) else {
+            let text = "This server does not host this topic-partition.";
+            let result = Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, text));
+            return DeletedTopic { name: Some(name.to_owned()), id: TopicId(Uuid::ZERO), result };
+        };
+
+        let result = if by_id.contains(&id) {
+            let text = "The provided topic name maps to an ID that was already supplied.";
+            Err(ApiError::new(ErrorCode::InvalidRequest, text))
+        } else {
+            self.remove_topic(id)
+        };
+        DeletedTopic { name: Some(name.to_owned()), id, result }
     }
 
     fn remove_topic(&mut self, id: TopicId) -> Outcome {
@@ -460,7 +459,8 @@ impl ControllerOperation<'_> {
         let first = topic.partitions.values().next();
         let replicas =
             first.map_or(1, |it| it.replicas.iter().filter(|id| !it.removing.contains(id)).count());
-        let assignments = match &request.assignments {
+
+        match &request.assignments {
             Some(assignments) if u32::try_from(assignments.len()) != Ok(additional) => {
                 let text = format!(
                     "Attempted to add {additional} additional partition(s), but only {} assignment(s) \
@@ -473,37 +473,57 @@ impl ControllerOperation<'_> {
                 let text = "Unable to perform excessively large batch operation.";
                 return Err(ApiError::new(ErrorCode::PolicyViolation, text));
             }
-            assignments => assignments.as_ref(),
-        };
+            _ => {}
+        }
 
         self.allowance.charge(usize::try_from(additional).expect("u32 fits in usize"))?;
-        let factor = i16::try_from(replicas).unwrap_or(i16::MAX);
-        let invalid_factor = |reason| ApiError::new(ErrorCode::InvalidReplicationFactor, reason);
-        let mut states = Vec::new();
-        match assignments {
-            Some(assignments) => {
-                for (at, brokers) in (current..).zip(assignments) {
-                    let nodes = self.check_assignment(brokers, Some(replicas), &[])?;
-                    states.push(self.new_partition(nodes).ok_or_else(|| all_fenced_error(at))?);
-                }
-            }
-            None => {
-                for nodes in self.place_replicas(additional, factor).map_err(invalid_factor)? {
-                    let text = format!(
-                        "Unable to replicate the partition {replicas} time(s): All brokers are \
-                         currently fenced or in controlled shutdown."
-                    );
-                    let state = self.new_partition(nodes);
-                    states.push(state.ok_or_else(|| invalid_factor(text))?);
-                }
-            }
-        }
+        let states = match &request.assignments {
+            Some(assignments) => self.assigned_partitions(current, assignments, replicas)?,
+            None => self.placed_partitions(additional, replicas)?,
+        };
 
         let first = u32::try_from(current).expect("a length is not negative");
         for (at, state) in (first..).zip(&states) {
             self.push_partition(topic.id, PartitionIndex(at), state);
         }
         Ok(())
+    }
+
+    /// New partitions with manual assignments, numbered from `first`.
+    fn assigned_partitions(
+        &self,
+        first: i32,
+        assignments: &[Vec<i32>],
+        replicas: usize,
+    ) -> Result<Vec<PartitionState>, ApiError> {
+        let mut states = Vec::new();
+        for (at, brokers) in (first..).zip(assignments) {
+            let nodes = self.check_assignment(brokers, Some(replicas), &[])?;
+            states.push(self.new_partition(nodes).ok_or_else(|| all_fenced_error(at))?);
+        }
+        Ok(states)
+    }
+
+    /// `count` new partitions whose replicas the controller places.
+    fn placed_partitions(
+        &mut self,
+        count: u32,
+        replicas: usize,
+    ) -> Result<Vec<PartitionState>, ApiError> {
+        let factor = i16::try_from(replicas).unwrap_or(i16::MAX);
+        let invalid_factor = |reason| ApiError::new(ErrorCode::InvalidReplicationFactor, reason);
+
+        let mut states = Vec::new();
+        for nodes in self.place_replicas(count, factor).map_err(invalid_factor)? {
+            let Some(state) = self.new_partition(nodes) else {
+                return Err(invalid_factor(format!(
+                    "Unable to replicate the partition {replicas} time(s): All brokers are \
+                     currently fenced or in controlled shutdown."
+                )));
+            };
+            states.push(state);
+        }
+        Ok(states)
     }
 }
 

@@ -76,27 +76,27 @@ impl<S: Storage> Replica<S> {
         fetched: LeaderFetchResponse,
         now: WallTime,
     ) -> Result<Changes, FollowError> {
-        let start = self.log.log_start_offset();
-        let before = self.log.end_offset();
-        if !self.role.is_fetch_current(sent, before) {
+        let old_start = self.log.log_start_offset();
+        let old_end = self.log.end_offset();
+        if !self.role.is_fetch_current(sent, old_end) {
             return Err(FollowError::Moved);
         }
         if self.log.is_failed() {
             return Err(FollowError::Failed);
         }
 
-        let LeaderFetchResponse { high_watermark, log_start, records } = fetched;
-        if log_start.is_some_and(|start| {
-            ends_at_leader_log_start(&self.log_bounds(), sent.leader_epoch, start)
-        }) {
-            return Err(FollowError::Begins(before));
+        let LeaderFetchResponse { high_watermark, log_start: leader_start, records } = fetched;
+        if let Some(leader_start) = leader_start
+            && ends_at_leader_log_start(&self.log_bounds(), sent.leader_epoch, leader_start)
+        {
+            return Err(FollowError::Begins(old_end));
         }
 
         if !records.is_empty() {
             match self.log.append_as_follower(records, sent.leader_epoch, now) {
                 Ok(_) => {}
                 Err(AppendError::UnexpectedOffset { first, end })
-                    if first < end && (end == start || Some(first) < log_start) =>
+                    if first < end && (end == old_start || Some(first) < leader_start) =>
                 {
                     return Err(FollowError::Begins(first));
                 }
@@ -105,25 +105,25 @@ impl<S: Storage> Replica<S> {
         }
 
         let end = self.log.end_offset();
-        debug_assert!(before <= end, "an append must not lower the log end offset");
+        debug_assert!(old_end <= end, "an append must not lower the log end offset");
 
         let committed = high_watermark.and_then(|to| self.raise_high_watermark(to.min(end)));
         if let Role::Follower { lag, .. } = &mut self.role {
             *lag = Some(high_watermark.unwrap_or_default().0.saturating_sub(end.0));
         }
 
-        if let Some(leader_start) = log_start {
+        let mut new_start = old_start;
+        if let Some(leader_start) = leader_start {
             self.leader_log_start = leader_start;
             self.log.lower_log_start_offset(leader_start);
+            if old_start < leader_start {
+                let deleted = self.delete_records(leader_start.min(self.high_watermark));
+                new_start = deleted.map_err(|_| FollowError::Failed)?;
+            }
         }
-        let log_start = match log_start.filter(|leader_start| start < *leader_start) {
-            Some(leader_start) => self.delete_records(leader_start.min(self.high_watermark)),
-            None => Ok(start),
-        };
-        let log_start = log_start.map_err(|_| FollowError::Failed)?;
-        let log_start = (start < log_start).then_some(log_start);
+        let log_start = (old_start < new_start).then_some(new_start);
 
-        Ok(Changes { grown: before < end, committed, log_start, ..Changes::default() })
+        Ok(Changes { grown: old_end < end, committed, log_start, ..Changes::default() })
     }
 
     /// The offset to which this follower must truncate its log after its leader has reported a diverging epoch.

@@ -1,7 +1,7 @@
 //! The `uniform` assignor for homogeneous subscriptions. Partition counts differ by at most one. Members keep their
 //! partitions up to their quota; the rest go to members that are below quota.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_types::{PartitionIndex, TopicId};
 
@@ -25,27 +25,10 @@ pub(super) fn assign(group: &GroupSpec) -> BTreeMap<MemberId, Partitions> {
     let mut assignment: BTreeMap<MemberId, Partitions> = BTreeMap::new();
     let mut unfilled: Vec<(&MemberId, usize)> = Vec::new();
     for (position, (id, member)) in group.members.iter().enumerate() {
-        let mut member_partitions = Partitions::new();
         let may_have_extra = extra > 0;
-        let mut quota = min_quota + usize::from(may_have_extra);
-        for (topic, partitions) in &member.previous_target {
-            if !subscribed.contains(topic) {
-                continue;
-            }
-            let partition_count = group.partitions.get(topic).copied().unwrap_or(0);
-            let mut retained = PartitionSet::default();
-            for index in partitions.iter().filter(|index| index.0 < partition_count) {
-                if quota > 0 {
-                    quota -= 1;
-                    retained.insert(index);
-                } else {
-                    free.push((*topic, index));
-                }
-            }
-            if !retained.is_empty() {
-                member_partitions.insert(*topic, retained);
-            }
-        }
+        let max_quota = min_quota + usize::from(may_have_extra);
+        let (member_partitions, mut quota) =
+            retain_partitions(group, &member.previous_target, subscribed, max_quota, &mut free);
 
         let mut takes_extra = may_have_extra;
         // The member has not filled its extra slot (one partition above `min_quota`). If enough members remain to take
@@ -76,6 +59,39 @@ pub(super) fn assign(group: &GroupSpec) -> BTreeMap<MemberId, Partitions> {
 
     assert!(free.next().is_none(), "the quotas must add up to the partition count");
     assignment
+}
+
+/// Keeps up to `quota` of the `previous` partitions that still exist and are subscribed, and adds the excess to `free`.
+/// Returns the kept partitions and the unused quota.
+fn retain_partitions(
+    group: &GroupSpec,
+    previous: &Partitions,
+    subscribed: &BTreeSet<TopicId>,
+    mut quota: usize,
+    free: &mut Vec<(TopicId, PartitionIndex)>,
+) -> (Partitions, usize) {
+    let mut member_partitions = Partitions::new();
+    for (topic, partitions) in previous {
+        if !subscribed.contains(topic) {
+            continue;
+        }
+
+        let partition_count = group.partitions.get(topic).copied().unwrap_or(0);
+        let mut retained = PartitionSet::default();
+        for index in partitions.iter().filter(|index| index.0 < partition_count) {
+            if quota > 0 {
+                quota -= 1;
+                retained.insert(index);
+            } else {
+                free.push((*topic, index));
+            }
+        }
+        if !retained.is_empty() {
+            member_partitions.insert(*topic, retained);
+        }
+    }
+
+    (member_partitions, quota)
 }
 
 /// Returns the unassigned partitions and the total partition count.

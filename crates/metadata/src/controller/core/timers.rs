@@ -34,6 +34,14 @@ impl Controller {
             crashes.start_due_probes(now);
         }
 
+        self.fence_expired_brokers(now);
+        self.run_due_unclean_elections(now);
+        self.run_due_leader_balancing(now);
+        self.run_due_token_expiry(now);
+        self.write_due_idle_record(now);
+    }
+
+    fn fence_expired_brokers(&mut self, now: MonoTime) {
         while let Some(active) = &mut self.active {
             let Some((node, epoch)) = active.sessions.take_expired(now) else { break };
             let registered = active.image.broker(node);
@@ -44,7 +52,9 @@ impl Controller {
                 self.require_catch_up(node);
             }
         }
+    }
 
+    fn run_due_unclean_elections(&mut self, now: MonoTime) {
         let Some(active) = &mut self.active else { return };
         if active.next_unclean_election <= now
             || active.hints.next_deadline().is_some_and(|at| at <= now)
@@ -57,7 +67,9 @@ impl Controller {
                 active.next_unclean_election = now.after(wait);
             }
         }
+    }
 
+    fn run_due_leader_balancing(&mut self, now: MonoTime) {
         let Some(active) = &mut self.active else { return };
         if active.next_balance.is_some_and(|at| at <= now) {
             let more = self.run_internal_operation(now, |op| op.balance_leaders());
@@ -66,7 +78,9 @@ impl Controller {
                 active.next_balance = wait.map(|wait| now.after(wait));
             }
         }
+    }
 
+    fn run_due_token_expiry(&mut self, now: MonoTime) {
         let Some(active) = &mut self.active else { return };
         if active.next_token_check.is_some_and(|at| at <= now) {
             let more = self.run_internal_operation(now, |op| op.remove_expired_tokens());
@@ -76,8 +90,6 @@ impl Controller {
                 active.next_token_check = wait.map(|wait| now.after(wait));
             }
         }
-
-        self.write_due_idle_record(now);
     }
 
     /// Returns the next broker that was fenced because its session expired.
