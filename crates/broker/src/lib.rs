@@ -15,6 +15,7 @@ mod authorization;
 mod config_rules;
 mod coordinator_check;
 mod coordinator_reply;
+mod deprecated;
 mod dispatch;
 mod error_code;
 mod fetch_session;

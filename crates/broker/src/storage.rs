@@ -25,6 +25,7 @@ mod check;
 mod identity;
 mod recovery;
 
+pub use crate::deprecated::*;
 pub use check::check_startup;
 pub(crate) use identity::{check_directories, ensure_directory_ids};
 use identity::{
@@ -507,12 +508,6 @@ pub fn read_meta_properties(
             (path.clone(), found)
         })
         .collect()
-}
-
-/// The former name of [`read_meta_properties`].
-#[deprecated(since = "0.1.2", note = "use `read_meta_properties`")]
-pub fn look(config: &BrokerConfig) -> Vec<(String, Result<Option<MetaProperties>, String>)> {
-    read_meta_properties(config)
 }
 
 #[cfg(test)]
