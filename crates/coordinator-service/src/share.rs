@@ -92,23 +92,25 @@ impl ShareHandle {
             StateRequest::Initialize(Some(StateEpoch(work.epoch.0)), start(topic, index))
         };
         let mut done = PartitionSet::new();
-        let mut added = PartitionSet::new();
+        let mut to_start_at_zero = PartitionSet::new();
         let mut failed = Vec::new();
         for (key, result) in
             self.store.call_for_each_partition(group, &work.partitions, make_request).await
         {
             let starts_at_zero = start(key.topic, key.partition).is_none()
                 && is_added_partition(&initialized.partitions, key.topic, key.partition);
-            let next = if starts_at_zero { &mut added } else { &mut done };
+            let target = if starts_at_zero { &mut to_start_at_zero } else { &mut done };
             match result {
-                Ok(_) => drop(next.entry(key.topic).or_default().insert(key.partition)),
+                Ok(_) => drop(target.entry(key.topic).or_default().insert(key.partition)),
                 Err(rejection) => failed.push((key.topic, key.partition, rejection)),
             }
         }
 
         let make_write =
             |topic, index| self.write_start_at_zero(StateEpoch(work.epoch.0), topic, index);
-        for (key, result) in self.store.call_for_each_partition(group, &added, make_write).await {
+        for (key, result) in
+            self.store.call_for_each_partition(group, &to_start_at_zero, make_write).await
+        {
             match result {
                 Ok(_) => drop(done.entry(key.topic).or_default().insert(key.partition)),
                 Err(rejection) => failed.push((key.topic, key.partition, rejection)),

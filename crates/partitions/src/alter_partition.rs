@@ -135,27 +135,26 @@ impl<S: Storage> IsrChangeQueue<S> {
 
         let mut all_handled = true;
         for (key, partition, request) in batch {
-            match responses.get(key).and_then(|result| parse_partition_response(result)) {
-                Some(result) => {
-                    // A request that only reports the leader's recovery leaves the ISR unchanged, so log nothing.
-                    if let IsrResponse::Changed(changed) = &result
-                        && changed.isr.len() != request.before
-                    {
-                        let partition = partition.topic_partition();
-                        let isr: Vec<u32> = changed.isr.iter().map(|node| node.0).collect();
-                        tracing::info!(%partition, ?isr, "ISR updated");
-                        self.stats.record_isr_change(request.before, isr.len());
-                    }
-                    if !self.defer_if_stuck(partition) && partition.on_isr_response(request, result)
-                    {
-                        self.enqueue(partition);
-                    }
-                }
-                None => {
-                    self.stats.record_failed_isr_change();
-                    self.requeue([*key]);
-                    all_handled = false;
-                }
+            let result = responses.get(key).and_then(|result| parse_partition_response(result));
+            let Some(result) = result else {
+                self.stats.record_failed_isr_change();
+                self.requeue([*key]);
+                all_handled = false;
+                continue;
+            };
+
+            // A request that only reports the leader's recovery leaves the ISR unchanged, so log nothing.
+            if let IsrResponse::Changed(changed) = &result
+                && changed.isr.len() != request.before
+            {
+                let partition = partition.topic_partition();
+                let isr: Vec<u32> = changed.isr.iter().map(|node| node.0).collect();
+                tracing::info!(%partition, ?isr, "ISR updated");
+                self.stats.record_isr_change(request.before, isr.len());
+            }
+
+            if !self.defer_if_stuck(partition) && partition.on_isr_response(request, result) {
+                self.enqueue(partition);
             }
         }
 

@@ -263,9 +263,9 @@ impl<S: Storage> ReplicaManager<S> {
             self.directories.set_reported_write_blocked(partition.id(), is_write_blocked);
         let is_lost =
             |state: &PartitionState| state.directory(self.node.id()) == Some(DirectoryId::LOST);
-        let is_restored =
-            has_changed && !is_write_blocked || before.is_some_and(is_lost) && !is_lost(state);
-        if is_restored && state.leader.is_none() {
+        let is_writable_again = has_changed && !is_write_blocked;
+        let is_no_longer_lost = before.is_some_and(is_lost) && !is_lost(state);
+        if (is_writable_again || is_no_longer_lost) && state.leader.is_none() {
             self.directories.resend_assignment(partition.id(), state);
         }
 

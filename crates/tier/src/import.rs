@@ -150,7 +150,8 @@ impl SourcePartition {
         self.download_manifests(&listed, store).await?;
 
         let mut selected = Vec::new();
-        let mut end = None;
+        let mut end_state = None;
+        // Generations are visited newest first, and each narrows the offsets that older ones supply to `floor..limit`.
         let mut limit = Offset(u64::MAX);
         let mut floor = Offset::ZERO;
         let mut known_states = std::mem::take(&mut self.states);
@@ -191,18 +192,15 @@ impl SourcePartition {
             }
 
             // This generation has itself imported the offsets before its first own epoch.
-            let own = state.leader_epochs().iter().find(|(epoch, _)| *epoch >= FIRST_OWN_EPOCH);
-            limit = match state.leader_epochs().first() {
-                Some((IMPORTED_EPOCH, _)) => own.map_or(limit, |(_, start)| limit.min(*start)),
-                _ => Offset::ZERO,
-            };
+            limit = limit.min(end_of_imported_records(&state));
             // It does not delete their objects, but its checkpoint starts at its log start offset.
             floor = floor.max(lineage.start());
-            end.get_or_insert_with(|| state.clone().into_imported(IMPORTED_EPOCH));
+
+            end_state.get_or_insert_with(|| state.clone().into_imported(IMPORTED_EPOCH));
             self.states.insert(last.id, state);
         }
 
-        Ok(end.and_then(|end| Import::new(selected, end)))
+        Ok(end_state.and_then(|end| Import::new(selected, end)))
     }
 
     /// Describes the segments among `keys` that have all their objects, as their own cluster has recorded them. A corrupt
@@ -247,6 +245,17 @@ impl SourcePartition {
         }
         Ok(())
     }
+}
+
+/// Where the imported records of a log end: zero if it has none, and unbounded if it has no records of its own.
+fn end_of_imported_records(state: &RestartState) -> Offset {
+    let epochs = state.leader_epochs();
+    if !matches!(epochs.first(), Some((IMPORTED_EPOCH, _))) {
+        return Offset::ZERO;
+    }
+
+    let first_own = epochs.iter().find(|(epoch, _)| *epoch >= FIRST_OWN_EPOCH);
+    first_own.map_or(Offset(u64::MAX), |(_, start)| *start)
 }
 
 /// The leader epochs of the newest segment, after those of the segments that a quorum recovery has made the source forget.

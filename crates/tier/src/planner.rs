@@ -201,87 +201,120 @@ impl Planner {
         now: Now,
     ) -> Plan {
         let log = &view.log;
-        let leader_epoch = view.leader_epoch();
-        if std::mem::replace(&mut self.leader_epoch, leader_epoch) != leader_epoch {
-            self.unneeded_since.clear();
-        }
-
-        if std::mem::replace(&mut self.was_disabled, policy.mode == Mode::Disabled) {
-            self.settled_at = now.mono.after(policy.upload_timeout);
-        }
+        self.track_epoch_and_mode(view.leader_epoch(), policy, now.mono);
         if policy.mode == Mode::Disabled {
-            self.was_held = policy.holds_segments;
-
-            let is_own =
-                |it: &RemoteSegment| leader_epoch.is_some() && it.last_epoch() <= leader_epoch;
-            return self.plan_deletions(
-                segments,
-                |it| is_own(it).then_some(policy.delete_delay),
-                policy,
-                now.mono,
-            );
+            return self.plan_while_disabled(segments, policy, now.mono);
         }
 
         let lost_epochs = lost_epochs(log, segments);
         if !lost_epochs.is_empty() {
             return Plan { lost_epochs: (lost_epochs, log.lineage.first()), ..Plan::default() };
         }
-        let delay = |it: &RemoteSegment| {
-            let leader = view.leader.filter(|leader| is_unneeded(it, log, leader, segments))?;
-            let is_discarded = it.is_finished() && leader.isr_log_start < it.offsets.end;
-            Some(policy.delete_delay.max(if is_discarded {
-                policy.discard_delay
-            } else {
-                Duration::ZERO
-            }))
-        };
+
+        let delay = |segment: &RemoteSegment| deletion_delay(segment, view, segments, policy);
         let mut plan = self.plan_deletions(segments, delay, policy, now.mono);
-        let first = segments.iter().find(|it| it.is_finished()).map(|it| it.offsets.start);
-        plan.earlier_start = first.filter(|first| *first < log.log_start);
-        if std::mem::take(&mut self.was_held)
-            && let Some(first) = first
-        {
-            plan.has_held_records = log.log_start <= contiguous_end(segments, first);
-        }
+        self.plan_earlier_start(&mut plan, log, segments);
 
         let copied_to = segments.covered_to(log.local_start, &log.lineage, Offset(u64::MAX));
-        let found_to = policy.copies_found_to.map(|it| it.max(log.local_start).min(copied_to));
-        let usable_to = found_to.unwrap_or(copied_to);
-        let last_epoch = usable_to.0.checked_sub(1).and_then(|it| log.lineage.epoch_at(Offset(it)));
-        if self.settled_at <= now.mono {
-            plan.copied = (log.local_start..usable_to, last_epoch);
-        }
-
-        let next_copy = segments.locate(found_to.unwrap_or(log.local_start), &log.lineage);
-        plan.next_copy = next_copy.filter(Extent::is_complete).map(|it| it.segment.clone());
         plan.copied_to = Some(copied_to);
+        self.plan_local_retention(&mut plan, log, segments, copied_to, policy, now.mono);
 
         let extents = segments.extents(log.log_start, &log.lineage);
         let extents: Vec<_> = extents.take_while(|it| it.offsets.start < copied_to).collect();
         let gaps = gaps(log, &extents);
-        plan.stats.missing_offsets = gaps.iter().map(|gap| gap.end.since(gap.start)).sum();
         let copied = view.closed.iter().filter(|it| it.offsets.end <= copied_to);
+        plan.stats.missing_offsets = gaps.iter().map(|gap| gap.end.since(gap.start)).sum();
         plan.stats.only_local_bytes = view.local_bytes - copied.map(|it| it.bytes).sum::<u64>();
         plan.stats.local_bytes = view.local_bytes;
+
         let Some(leader) = view.leader else { return plan };
+        plan.leader_epoch = view.leader_epoch();
+
+        let mut log_start = start_after_gaps(log, &gaps, segments);
         // A read-only topic follows the retention of its source, which may have been raised.
-        let has_retention = |_: &Offset| policy.mode != Mode::ReadOnly;
-        let starts = [
-            start_after_gaps(log, &gaps, segments),
-            start_by_age(&extents, policy, now.wall).filter(has_retention),
-            start_by_size(view, &extents, copied_to, policy).filter(has_retention),
-        ];
-        plan.log_start = starts.into_iter().flatten().max().filter(|start| log.log_start < *start);
-        plan.leader_epoch = leader_epoch;
+        if policy.mode != Mode::ReadOnly {
+            log_start = log_start.max(start_by_age(&extents, policy, now.wall));
+            log_start = log_start.max(start_by_size(view, &extents, copied_to, policy));
+        }
+        plan.log_start = log_start.filter(|start| log.log_start < *start);
+
         if policy.mode == Mode::Enabled {
             plan_copy(&mut plan, view, copied_to, &leader, policy, now);
         }
-
         let planned = view.closed.iter().find(|it| Some(it.offsets.start) == plan.copy);
         let next = planned.and_then(|it| segments.locate(it.offsets.end, &log.lineage));
         plan.after_copy = next.filter(Extent::is_complete).map(|it| it.segment.clone());
 
         plan
+    }
+
+    /// Restarts the delays that depend on the leader epoch, or on when tiering was last disabled.
+    fn track_epoch_and_mode(
+        &mut self,
+        leader_epoch: Option<LeaderEpoch>,
+        policy: &Policy,
+        now: MonoTime,
+    ) {
+        if self.leader_epoch != leader_epoch {
+            self.leader_epoch = leader_epoch;
+            self.unneeded_since.clear();
+        }
+
+        if self.was_disabled {
+            self.settled_at = now.after(policy.upload_timeout);
+        }
+        self.was_disabled = policy.mode == Mode::Disabled;
+    }
+
+    /// The leader deletes all segments, except those that a later leader has copied.
+    fn plan_while_disabled(
+        &mut self,
+        segments: &PartitionSegments,
+        policy: &Policy,
+        now: MonoTime,
+    ) -> Plan {
+        self.was_held = policy.holds_segments;
+
+        let leader_epoch = self.leader_epoch;
+        let delay = |segment: &RemoteSegment| {
+            let is_own = leader_epoch.is_some() && segment.last_epoch() <= leader_epoch;
+            is_own.then_some(policy.delete_delay)
+        };
+        self.plan_deletions(segments, delay, policy, now)
+    }
+
+    /// Sets [`Plan::earlier_start`] and [`Plan::has_held_records`].
+    fn plan_earlier_start(&mut self, plan: &mut Plan, log: &LogView, segments: &PartitionSegments) {
+        let first = segments.iter().find(|it| it.is_finished()).map(|it| it.offsets.start);
+        plan.earlier_start = first.filter(|first| *first < log.log_start);
+
+        if std::mem::take(&mut self.was_held)
+            && let Some(first) = first
+        {
+            plan.has_held_records = log.log_start <= contiguous_end(segments, first);
+        }
+    }
+
+    /// Sets the copies that local retention may rely on, and the next one for this broker to look for in its store.
+    fn plan_local_retention(
+        &self,
+        plan: &mut Plan,
+        log: &LogView,
+        segments: &PartitionSegments,
+        copied_to: Offset,
+        policy: &Policy,
+        now: MonoTime,
+    ) {
+        let found_to = policy.copies_found_to.map(|it| it.max(log.local_start).min(copied_to));
+        if self.settled_at <= now {
+            let usable_to = found_to.unwrap_or(copied_to);
+            let last_offset = usable_to.0.checked_sub(1).map(Offset);
+            let last_epoch = last_offset.and_then(|last| log.lineage.epoch_at(last));
+            plan.copied = (log.local_start..usable_to, last_epoch);
+        }
+
+        let next_copy = segments.locate(found_to.unwrap_or(log.local_start), &log.lineage);
+        plan.next_copy = next_copy.filter(Extent::is_complete).map(|it| it.segment.clone());
     }
 
     /// Plans the deletion of all segments of a deleted topic's partition.
@@ -331,6 +364,26 @@ impl Planner {
             }
         }
         plan
+    }
+}
+
+/// How long an unneeded segment is kept. `None` if it is needed, or if this replica is not the leader.
+fn deletion_delay(
+    segment: &RemoteSegment,
+    view: &ReplicaView,
+    segments: &PartitionSegments,
+    policy: &Policy,
+) -> Option<Duration> {
+    let leader = view.leader?;
+    if !is_unneeded(segment, &view.log, &leader, segments) {
+        return None;
+    }
+
+    let is_discarded = segment.is_finished() && leader.isr_log_start < segment.offsets.end;
+    if is_discarded {
+        Some(policy.delete_delay.max(policy.discard_delay))
+    } else {
+        Some(policy.delete_delay)
     }
 }
 

@@ -48,50 +48,67 @@ impl Extent<'_> {
 impl PartitionSegments {
     /// Applies an event, and returns whether it changed anything. As in Kafka, a repeated or outdated event is dropped.
     pub fn apply(&mut self, event: Event) -> bool {
-        match event {
-            Event::PartitionDeleted if self.is_partition_deleted => return false,
-            Event::PartitionDeleted => self.is_partition_deleted = true,
-            Event::CopyStarted(segment) => {
-                let start = segment.offsets.start;
-                let at = self.segments.partition_point(|it| it.offsets.start <= start);
-                let mut same_start =
-                    self.segments.range(..at).rev().take_while(|it| it.offsets.start == start);
-                if same_start.any(|it| it.id == segment.id) {
-                    return false;
-                }
-
-                self.offsets_max = self.offsets_max.max(segment.offsets.end.since(start));
-                if self.segments.len() == self.segments.capacity() {
-                    // Doubling would waste up to half of the memory.
-                    self.segments.reserve_exact(1 + self.segments.len() / 4);
-                }
-                self.segments.insert(at, segment);
-            }
+        let has_changed = match event {
+            Event::PartitionDeleted => !std::mem::replace(&mut self.is_partition_deleted, true),
+            Event::CopyStarted(segment) => self.add_segment(segment),
             Event::Update { id, state, custom_metadata } => {
-                let Some(at) = self.position(id) else { return false };
-                let is_first = || !self.segments.range(..at).any(RemoteSegment::is_finished);
-                let is_expiring = SegmentState::CopyFinished < state && is_first();
-                let found = self.segments.get_mut(at).filter(|it| it.state.may_become(state));
-                let Some(segment) = found else { return false };
-
-                let deleted = (state == SegmentState::DeleteStarted).then(|| segment.clone());
-                if segment.is_finished() && is_expiring {
-                    self.deleted_to = self.deleted_to.max(segment.offsets.end);
-                }
-                segment.state = state;
-                segment.custom_metadata =
-                    custom_metadata.or_else(|| segment.custom_metadata.take());
-
-                if state == SegmentState::DeleteFinished {
-                    self.segments.remove(at);
-                }
-                if let Some(segment) = deleted {
-                    self.remember_deleted(segment);
-                }
+                self.update_segment(id, state, custom_metadata)
             }
+        };
+
+        if has_changed {
+            self.version += 1;
+        }
+        has_changed
+    }
+
+    /// Returns false if the segment is already known.
+    fn add_segment(&mut self, segment: RemoteSegment) -> bool {
+        let start = segment.offsets.start;
+        let at = self.segments.partition_point(|it| it.offsets.start <= start);
+        let mut same_start =
+            self.segments.range(..at).rev().take_while(|it| it.offsets.start == start);
+        if same_start.any(|it| it.id == segment.id) {
+            return false;
         }
 
-        self.version += 1;
+        self.offsets_max = self.offsets_max.max(segment.offsets.end.since(start));
+        if self.segments.len() == self.segments.capacity() {
+            // Doubling would waste up to half of the memory.
+            self.segments.reserve_exact(1 + self.segments.len() / 4);
+        }
+        self.segments.insert(at, segment);
+        true
+    }
+
+    /// Returns false if the segment is unknown, or cannot enter this state.
+    fn update_segment(
+        &mut self,
+        id: Uuid,
+        state: SegmentState,
+        custom_metadata: Option<Box<[u8]>>,
+    ) -> bool {
+        let Some(at) = self.position(id) else { return false };
+        let is_deletion = SegmentState::CopyFinished < state;
+        let is_expiring = is_deletion && !self.segments.range(..at).any(RemoteSegment::is_finished);
+        let found = self.segments.get_mut(at).filter(|it| it.state.may_become(state));
+        let Some(segment) = found else { return false };
+
+        let deleted = (state == SegmentState::DeleteStarted).then(|| segment.clone());
+        if segment.is_finished() && is_expiring {
+            self.deleted_to = self.deleted_to.max(segment.offsets.end);
+        }
+        segment.state = state;
+        if custom_metadata.is_some() {
+            segment.custom_metadata = custom_metadata;
+        }
+
+        if state == SegmentState::DeleteFinished {
+            self.segments.remove(at);
+        }
+        if let Some(segment) = deleted {
+            self.remember_deleted(segment);
+        }
         true
     }
 
@@ -236,24 +253,10 @@ impl PartitionSegments {
         let mut start = lineage.start();
         let mut next_epoch = lineage.first().map(|(epoch, _)| epoch);
         while from < start {
-            let last = Offset(start.0 - 1);
-            let proven = next_epoch.and_then(|next| self.deleted_epoch_before(start, next));
-            let candidates = self.containing(last).filter_map(|segment| {
-                let (epoch, _) = epoch_at(segment.epochs(), last)
-                    .filter(|(epoch, _)| *epoch != DISCARDED_EPOCH || !segment.is_imported())?;
-                let agrees = match epoch_at(segment.epochs(), start) {
-                    Some((other, _)) if start < segment.offsets.end => Some(other) == next_epoch,
-                    _ => false,
-                };
-                let fits = next_epoch.is_none_or(|next| epoch <= next)
-                    && proven.is_none_or(|proven| epoch == proven);
-                fits.then_some((agrees, epoch, segment))
-            });
-            let best = candidates.max_by_key(|&(agrees, epoch, _)| (agrees, epoch));
-            let Some((.., segment)) = best else { break };
+            let Some(segment) = self.best_predecessor(start, next_epoch) else { break };
 
-            for &(epoch, first) in segment.epochs().iter().rev().filter(|(_, first)| *first <= last)
-            {
+            let end = start;
+            for &(epoch, first) in segment.epochs().iter().rev().filter(|(_, first)| *first < end) {
                 epochs.pop_if(|later: &mut (LeaderEpoch, Offset)| later.0 == epoch);
                 epochs.push((epoch, first));
                 next_epoch = Some(epoch);
@@ -263,5 +266,34 @@ impl PartitionSegments {
 
         epochs.reverse();
         epochs
+    }
+
+    /// The segment that most likely has the offset before `start`, in a log that has `next_epoch` at `start`. One that
+    /// also has that epoch at `start` is preferred, then the one with the highest epoch.
+    fn best_predecessor(
+        &self,
+        start: Offset,
+        next_epoch: Option<LeaderEpoch>,
+    ) -> Option<&RemoteSegment> {
+        let last = Offset(start.0 - 1);
+        let proven = next_epoch.and_then(|next| self.deleted_epoch_before(start, next));
+
+        let candidates = self.containing(last).filter_map(|segment| {
+            let (epoch, _) = epoch_at(segment.epochs(), last)?;
+            let is_discarded = epoch == DISCARDED_EPOCH && segment.is_imported();
+            let fits = next_epoch.is_none_or(|next| epoch <= next)
+                && proven.is_none_or(|proven| epoch == proven);
+            if is_discarded || !fits {
+                return None;
+            }
+
+            let agrees = start < segment.offsets.end
+                && epoch_at(segment.epochs(), start)
+                    .is_some_and(|(other, _)| Some(other) == next_epoch);
+            Some((agrees, epoch, segment))
+        });
+
+        let (.., segment) = candidates.max_by_key(|&(agrees, epoch, _)| (agrees, epoch))?;
+        Some(segment)
     }
 }

@@ -205,46 +205,56 @@ fn describe_topic(
     let own = format!("{}{}-{}", context.layout.key_prefix, topic.name, topic.id);
     let stored = stored.filter(|it| it.id == saved.id && !it.directories.is_empty());
     saved.log_starts = stored.map(|it| it.log_starts.clone()).unwrap_or_default();
-    let is_current =
-        || topic.partitions.keys().all(|index| context.metadata.is_current((topic.id, *index)));
-    saved.directories = match (TopicTieringConfig::sources(&saved.configs), stored) {
-        (sources, _) if !sources.is_empty() => sources,
-        (_, Some(stored)) if !is_current() => stored.directories.clone(),
-        _ => {
-            let name = |index| {
-                TopicIdPartition::new(topic.id, TopicPartition::new(topic.name.clone(), index))
-            };
-            let partitions: Vec<_> = topic
-                .partitions
-                .keys()
-                .map(|it| (name(*it), context.metadata.segments((topic.id, *it))))
-                .collect();
-            let in_catalog = source_directories(
-                &context.layout,
-                partitions.iter().map(|(name, segments)| (name, &**segments)),
-            );
 
-            // If the catalog has lost the entries of a directory, only the backup can lead a rebuild to it.
-            let lacks_start = partitions.iter().any(|(name, segments)| {
-                let start = saved.log_starts.get(&name.name.partition.0).copied();
-                let first = segments.iter().next().map(|it| it.offsets.start.0);
-                first.is_none_or(|first| first > start.unwrap_or_default())
-            });
-
-            let mut directories = match stored {
-                Some(stored) if lacks_start => stored.directories.clone(),
-                _ => Vec::new(),
-            };
-            for directory in in_catalog {
-                if !directories.contains(&directory) {
-                    directories.push(directory);
-                }
-            }
-            directories
-        }
-    };
+    let sources = TopicTieringConfig::sources(&saved.configs);
+    saved.directories =
+        if sources.is_empty() { segment_directories(context, topic, stored) } else { sources };
     saved.configs.remove(TopicTieringConfig::SOURCE);
+
     saved.directories.retain(|it| *it != own);
     saved.directories.push(own);
     saved
+}
+
+/// The directories that hold a topic's segments, according to the catalog and to the previous backup, `stored`.
+fn segment_directories(
+    context: &Context,
+    topic: &TopicImage,
+    stored: Option<&TopicBackup>,
+) -> Vec<String> {
+    if let Some(stored) = stored
+        && !topic.partitions.keys().all(|index| context.metadata.is_current((topic.id, *index)))
+    {
+        return stored.directories.clone();
+    }
+
+    let mut partitions = Vec::new();
+    for &index in topic.partitions.keys() {
+        let name = TopicIdPartition::new(topic.id, TopicPartition::new(topic.name.clone(), index));
+        partitions.push((name, context.metadata.segments((topic.id, index))));
+    }
+    let in_catalog = source_directories(
+        &context.layout,
+        partitions.iter().map(|(name, segments)| (name, &**segments)),
+    );
+
+    let mut directories = Vec::new();
+    if let Some(stored) = stored {
+        // If the catalog has lost the entries of a directory, only the backup can lead a rebuild to it.
+        let lacks_start = partitions.iter().any(|(name, segments)| {
+            let start = stored.log_starts.get(&name.name.partition.0).copied();
+            let first = segments.iter().next().map(|it| it.offsets.start.0);
+            first.is_none_or(|first| first > start.unwrap_or_default())
+        });
+        if lacks_start {
+            directories.clone_from(&stored.directories);
+        }
+    }
+
+    for directory in in_catalog {
+        if !directories.contains(&directory) {
+            directories.push(directory);
+        }
+    }
+    directories
 }

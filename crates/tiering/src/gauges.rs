@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use ottla_metrics::{Columns, Definition, LabelTable, table};
 use ottla_tier::TierStats;
-use ottla_types::{TopicName, TopicPartition};
+use ottla_types::{TopicName, TopicPartition, WallTime};
 use parking_lot::Mutex;
 
 use crate::context::Context;
+use crate::store::Throttle;
 
 /// The per-topic gauges, in the order of [`values`].
 static PER_TOPIC: [&Definition; 7] = [
@@ -54,6 +55,24 @@ fn register_counters(context: &Context) {
             .counter(&table::TIER_STORE_REQUESTS, &[("operation", operation), ("result", "error")])
             .add(0);
     }
+}
+
+fn register_throttle(
+    context: &Context,
+    throttle: &Arc<Throttle>,
+    mean_gauge: &'static Definition,
+    max_gauge: &'static Definition,
+) {
+    let metrics = &context.node.metrics;
+    let source = throttle.clone();
+    metrics.register_computed(mean_gauge, &[], move || {
+        source.recent_delays().map_or(0.0, |(mean, _)| mean)
+    });
+
+    let source = throttle.clone();
+    metrics.register_computed(max_gauge, &[], move || {
+        source.recent_delays().map_or(0.0, |(_, max)| max)
+    });
 }
 
 fn values(stats: &TierStats, planning_time: Duration) -> [u64; 7] {
@@ -139,24 +158,18 @@ impl Gauges {
             },
         );
 
-        let throttles = [
+        register_throttle(
+            context,
+            &context.store.copy_throttle,
             &table::REMOTE_COPY_THROTTLE_AVG,
             &table::REMOTE_COPY_THROTTLE_MAX,
+        );
+        register_throttle(
+            context,
+            &context.fetch_throttle,
             &table::REMOTE_FETCH_THROTTLE_AVG,
             &table::REMOTE_FETCH_THROTTLE_MAX,
-        ];
-        for (at, gauge) in throttles.into_iter().enumerate() {
-            let throttle = if at < 2 {
-                context.store.copy_throttle.clone()
-            } else {
-                context.fetch_throttle.clone()
-            };
-            metrics.register_computed(gauge, &[], move || {
-                throttle
-                    .recent_delays()
-                    .map_or(0.0, |(mean, max)| if at % 2 == 0 { mean } else { max })
-            });
-        }
+        );
 
         Self { topics: BTreeSet::new(), percentages }
     }
@@ -166,60 +179,81 @@ impl Gauges {
         context: &Context,
         partitions: impl Iterator<Item = PartitionReport<'a>>,
     ) {
-        let mut by_topic: BTreeMap<_, _> =
-            self.topics.iter().map(|topic| (topic.clone(), [0; 7])).collect();
-        let mut total = [0; 7];
-        let mut missing = 0;
-        let mut stale = 0;
         let now = context.node.clock.wall();
-        let mut oldest = now;
+        let mut totals = Totals {
+            by_topic: self.topics.iter().map(|topic| (topic.clone(), [0; 7])).collect(),
+            all_topics: [0; 7],
+            missing_offsets: 0,
+            stale_partitions: 0,
+            oldest_uncopied: now,
+        };
         let mut percents = Vec::new();
 
         self.topics.clear();
-        for PartitionReport {
-            partition,
-            planning_time,
-            size_limits,
-            stats,
-            is_copy_due,
-            is_stale,
-        } in partitions
-        {
-            stale += u64::from(is_stale);
-            let Some(stats) = stats else { continue };
+        for report in partitions {
+            totals.add(&report);
 
-            let topic = &partition.topic;
-            self.topics.insert(topic.clone());
-            percents.extend(percentages(stats, size_limits).map(|it| (partition.clone(), it)));
-            for sums in [by_topic.entry(topic.clone()).or_default(), &mut total] {
-                sums.iter_mut()
-                    .zip(values(stats, planning_time))
-                    .for_each(|(sum, value)| *sum += value);
-            }
-
-            missing += stats.missing_offsets;
-            if let Some(uncopied) = stats.oldest_uncopied
-                && is_copy_due
-            {
-                oldest = uncopied.min(oldest);
+            let Some(stats) = report.stats else { continue };
+            self.topics.insert(report.partition.topic.clone());
+            if let Some(percent) = percentages(stats, report.size_limits) {
+                percents.push((report.partition.clone(), percent));
             }
         }
-        *self.percentages.lock() = percents;
 
+        *self.percentages.lock() = percents;
+        totals.publish(context, now);
+    }
+}
+
+/// The sums of the partitions' reports. The arrays are in the order of [`PER_TOPIC`].
+struct Totals {
+    by_topic: BTreeMap<TopicName, [u64; 7]>,
+    all_topics: [u64; 7],
+    missing_offsets: u64,
+    stale_partitions: u64,
+    /// The time of the last write to the oldest segment whose copy is due.
+    oldest_uncopied: WallTime,
+}
+
+impl Totals {
+    fn add(&mut self, report: &PartitionReport<'_>) {
+        self.stale_partitions += u64::from(report.is_stale);
+        let Some(stats) = report.stats else { return };
+
+        let of_topic = self.by_topic.entry(report.partition.topic.clone()).or_default();
+        for sums in [of_topic, &mut self.all_topics] {
+            for (sum, value) in sums.iter_mut().zip(values(stats, report.planning_time)) {
+                *sum += value;
+            }
+        }
+
+        self.missing_offsets += stats.missing_offsets;
+        if let Some(uncopied) = stats.oldest_uncopied
+            && report.is_copy_due
+        {
+            self.oldest_uncopied = uncopied.min(self.oldest_uncopied);
+        }
+    }
+
+    fn publish(&self, context: &Context, now: WallTime) {
         let metrics = &context.node.metrics;
         let image = context.node.image.load();
-        let set =
-            |gauge, labels: &[_], value: u64| metrics.gauge(gauge, labels).set(value.cast_signed());
-        PER_TOPIC.into_iter().zip(total).for_each(|(gauge, value)| set(gauge, &[], value));
-        set(&table::TIER_MISSING_OFFSETS, &[], missing);
-        set(&table::TIER_STALE_PARTITIONS, &[], stale);
-        set(&table::TIER_COPY_LAG, &[], now.as_millis().abs_diff(oldest.as_millis()) / 1000);
+        let set = |gauge, value: u64| metrics.gauge(gauge, &[]).set(value.cast_signed());
+
+        for (gauge, value) in PER_TOPIC.into_iter().zip(self.all_topics) {
+            set(gauge, value);
+        }
+        set(&table::TIER_MISSING_OFFSETS, self.missing_offsets);
+        set(&table::TIER_STALE_PARTITIONS, self.stale_partitions);
+        let copy_lag_ms = now.as_millis().abs_diff(self.oldest_uncopied.as_millis());
+        set(&table::TIER_COPY_LAG, copy_lag_ms / 1000);
 
         let cache = context.reader.stats();
-        set(&table::TIER_CACHE_BYTES, &[], cache.bytes as u64);
-        set(&table::REMOTE_READER_QUEUE, &[], cache.downloads as u64);
+        set(&table::TIER_CACHE_BYTES, cache.bytes as u64);
+        set(&table::REMOTE_READER_QUEUE, cache.downloads as u64);
 
-        for (topic, sums) in by_topic.iter().filter(|(topic, _)| image.topic(topic).is_some()) {
+        for (topic, sums) in self.by_topic.iter().filter(|(topic, _)| image.topic(topic).is_some())
+        {
             for (gauge, value) in PER_TOPIC.into_iter().zip(sums) {
                 metrics.gauge(gauge, &[("topic", topic.as_str())]).set(value.cast_signed());
             }

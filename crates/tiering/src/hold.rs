@@ -64,8 +64,12 @@ impl Hold {
         };
         policy.holds_segments = !may_delete;
 
-        if !may_delete && *self.warn_at.get_or_insert_with(|| now.after(FIRST_WARNING_DELAY)) <= now
-        {
+        if may_delete {
+            return;
+        }
+
+        let warn_at = *self.warn_at.get_or_insert_with(|| now.after(FIRST_WARNING_DELAY));
+        if warn_at <= now {
             self.warn_at = Some(now.after(WARNING_INTERVAL));
             tracing::warn!(%partition, topic_id = %partition.topic_id, "keeping the remote segments of a topic that is unknown or not tiered, \
                 because this broker has seen no request to delete them; see \"Deletion\" in docs/operate/tiered-storage.md");

@@ -9,7 +9,7 @@ use ottla_log::{RestartState, TimestampedOffset};
 use ottla_metrics::{Definition, table};
 use ottla_partitions::{REMOTE_NOT_READY, RemoteStorage};
 use ottla_tier::{
-    Event, LogView, PartitionSegments, ReadError, ReadRequest, RemoteLog, RemoteRecords,
+    Download, Event, LogView, PartitionSegments, ReadError, ReadRequest, RemoteLog, RemoteRecords,
     RemoteSegment, SegmentState, TopicIdPartition,
 };
 use ottla_types::{ErrorCode, Offset, Timestamp};
@@ -55,33 +55,7 @@ impl RemoteReads {
         read: Poll<Result<T, ReadError>>,
     ) -> Poll<Result<T, ErrorCode>> {
         for download in self.context.reader.take_downloads() {
-            let context = self.context.clone();
-            self.context.runtime.spawn(async move {
-                let started = context.node.clock.now();
-                let store = context.store.clone();
-                let aborted = download.aborted();
-                let transfer = context.transfers.spawn(async move { download.run(&store).await });
-                let downloaded = match transfer.await {
-                    Ok(downloaded) => downloaded,
-                    // The panic hook has printed the cause.
-                    Err(error) if error.is_panic() => aborted,
-                    // The broker is stopping.
-                    Err(_) => return,
-                };
-
-                context
-                    .node
-                    .metrics
-                    .histogram(&table::REMOTE_READER_TIME, &[])
-                    .record_time(context.node.clock.now().since(started));
-
-                let to_wake = context.reader.complete(downloaded, context.node.clock.now());
-                let Some(partitions) = context.partitions.upgrade() else { return };
-                to_wake
-                    .into_iter()
-                    .filter_map(|id| partitions.by_id(id))
-                    .for_each(|partition| partition.wake_readers());
-            });
+            self.context.runtime.spawn(run_download(self.context.clone(), download));
         }
 
         read.map_err(|error| {
@@ -133,6 +107,33 @@ impl RemoteReads {
 
     fn require_current_catalog(&self, log: &LogView) -> Result<(), ErrorCode> {
         self.context.metadata.is_current(log.partition.id()).then_some(()).ok_or(REMOTE_NOT_READY)
+    }
+}
+
+/// Runs a download, and wakes the reads that wait for it.
+async fn run_download(context: Arc<Context>, download: Download) {
+    let started = context.node.clock.now();
+    let store = context.store.clone();
+    let aborted = download.aborted();
+    let transfer = context.transfers.spawn(async move { download.run(&store).await });
+    let downloaded = match transfer.await {
+        Ok(downloaded) => downloaded,
+        // The panic hook has printed the cause.
+        Err(error) if error.is_panic() => aborted,
+        // The broker is stopping.
+        Err(_) => return,
+    };
+
+    context
+        .node
+        .metrics
+        .histogram(&table::REMOTE_READER_TIME, &[])
+        .record_time(context.node.clock.now().since(started));
+
+    let to_wake = context.reader.complete(downloaded, context.node.clock.now());
+    let Some(partitions) = context.partitions.upgrade() else { return };
+    for partition in to_wake.into_iter().filter_map(|id| partitions.by_id(id)) {
+        partition.wake_readers();
     }
 }
 

@@ -27,10 +27,10 @@ use crate::node::{affects_listeners, apply_security, changed_keys, validate_secu
 use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};
 
-const SET: i8 = 0;
-const DELETE: i8 = 1;
-const APPEND: i8 = 2;
-const SUBTRACT: i8 = 3;
+pub(super) const SET: i8 = 0;
+pub(super) const DELETE: i8 = 1;
+pub(super) const APPEND: i8 = 2;
+pub(super) const SUBTRACT: i8 = 3;
 
 /// A change to one config of a resource.
 #[derive(Clone, Copy, Debug)]

@@ -9,7 +9,7 @@ use ottla_partitions::Rejection;
 use ottla_protocol::describe_configs_response::DescribeConfigsResourceResult;
 use ottla_types::ErrorCode;
 
-use super::alter_configs::ConfigChange;
+use super::alter_configs::{APPEND, ConfigChange, DELETE, SET, SUBTRACT};
 use crate::log_levels::{LogLevel, LogLevels, ROOT_LOGGER};
 use crate::parts::NodeParts;
 use crate::request::RequestContext;
@@ -72,41 +72,35 @@ fn validate_changes<'a>(
     changes: &[ConfigChange<'a>],
 ) -> Result<Vec<LevelChange<'a>>, Rejection> {
     let current = levels.levels();
-    let exists = |logger: &str| match current.contains_key(logger) {
-        true => Ok(()),
-        false => {
+    changes
+        .iter()
+        .map(|change| validate_change(change, current.contains_key(change.name)))
+        .collect()
+}
+
+fn validate_change<'a>(
+    change: &ConfigChange<'a>,
+    logger_exists: bool,
+) -> Result<LevelChange<'a>, Rejection> {
+    let logger = change.name;
+    match change.op {
+        SET | DELETE if !logger_exists => {
             let text = format!("Logger {logger} does not exist!");
             Err(Rejection::with_message(ErrorCode::InvalidConfig, text))
         }
-    };
-
-    changes
-        .iter()
-        .map(|change| {
-            let logger = change.name;
-            match change.op {
-                0 => {
-                    exists(logger)?;
-                    let name = change.value.unwrap_or_default();
-                    let level =
-                        LogLevel::parse(name).ok_or_else(|| unsupported_level(logger, name))?;
-                    Ok((logger, Some(level)))
-                }
-                1 => {
-                    exists(logger)?;
-                    match logger == ROOT_LOGGER {
-                        true => Err(invalid_request(format!(
-                            "Removing the log level of the {ROOT_LOGGER} logger is not allowed"
-                        ))),
-                        false => Ok((logger, None)),
-                    }
-                }
-                2 => Err(invalid_request(format!("APPEND {NOT_ALLOWED}"))),
-                3 => Err(invalid_request(format!("SUBTRACT {NOT_ALLOWED}"))),
-                other => Err(invalid_request(format!("Unknown operation type {other}"))),
-            }
-        })
-        .collect()
+        SET => {
+            let name = change.value.unwrap_or_default();
+            let level = LogLevel::parse(name).ok_or_else(|| unsupported_level(logger, name))?;
+            Ok((logger, Some(level)))
+        }
+        DELETE if logger == ROOT_LOGGER => Err(invalid_request(format!(
+            "Removing the log level of the {ROOT_LOGGER} logger is not allowed"
+        ))),
+        DELETE => Ok((logger, None)),
+        APPEND => Err(invalid_request(format!("APPEND {NOT_ALLOWED}"))),
+        SUBTRACT => Err(invalid_request(format!("SUBTRACT {NOT_ALLOWED}"))),
+        other => Err(invalid_request(format!("Unknown operation type {other}"))),
+    }
 }
 
 const NOT_ALLOWED: &str = "operation is not allowed for the BROKER_LOGGER resource";

@@ -26,21 +26,27 @@ pub(crate) fn handle(
     let mut seen = HashSet::new();
     let mut rejected = Vec::new();
     for name in &request.groups_names {
-        if seen.insert(&**name) {
-            if let Err(code) = ctx.check_group(name) {
-                rejected.push(group_result(name, code.code()));
-                continue;
-            }
-            let group = GroupId::from(&**name);
-            let is_share = coordinators.groups.is_share_group(&group);
-            if is_share { &mut share_groups } else { &mut groups }.push(group);
+        if !seen.insert(&**name) {
+            continue;
+        }
+        if let Err(code) = ctx.check_group(name) {
+            rejected.push(group_result(name, code.code()));
+            continue;
+        }
+
+        let group = GroupId::from(&**name);
+        if coordinators.groups.is_share_group(&group) {
+            share_groups.push(group);
+        } else {
+            groups.push(group);
         }
     }
+
     if share_groups.is_empty() {
         return delete(coordinators, groups, rejected);
     }
 
-    // Its creation may have failed while the group had members.
+    // The creation of the state topic may have failed while the group had members.
     ensure_state_topic(parts);
 
     let coordinators = coordinators.clone();

@@ -154,18 +154,8 @@ fn look_up_offsets(
     request: &ListOffsetsRequest,
     denied: Vec<ListOffsetsTopicResponse>,
 ) -> (ListOffsetsResponse, Vec<PendingLookup>) {
-    let mut seen = HashSet::new();
-    let mut duplicates = HashSet::new();
-    for topic in &request.topics {
-        for partition in &topic.partitions {
-            let key = (topic.name.clone(), partition.partition_index);
-            if !seen.insert(key.clone()) {
-                duplicates.insert(key);
-            }
-        }
-    }
-
     // A partition that is listed twice gets a single result, which is an error.
+    let duplicates = duplicate_partitions(request);
     let mut reported = HashSet::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     let mut pending = Vec::new();
@@ -195,6 +185,20 @@ fn look_up_offsets(
 
     topics.extend(denied);
     (ListOffsetsResponse { topics, ..Default::default() }, pending)
+}
+
+fn duplicate_partitions(request: &ListOffsetsRequest) -> HashSet<(Str, i32)> {
+    let mut seen = HashSet::new();
+    let mut duplicates = HashSet::new();
+    for topic in &request.topics {
+        for partition in &topic.partitions {
+            let key = (topic.name.clone(), partition.partition_index);
+            if !seen.insert(key.clone()) {
+                duplicates.insert(key);
+            }
+        }
+    }
+    duplicates
 }
 
 fn find_offset(

@@ -65,14 +65,15 @@ async fn describe(
 
     let subtopologies =
         Some(group.topology.subtopologies.into_iter().map(subtopology_to_wire).collect());
-    let stored = includes_description.then_some(group.topology_description);
-    let (topology_description_status, topology_description) =
-        match stored.map(|it| it.map(decode_description)) {
-            None => (NOT_REQUESTED, None),
-            Some(None) => (NOT_STORED, None),
-            Some(Some(Err(_))) => (ERROR, None),
-            Some(Some(Ok(description))) => (AVAILABLE, Some(description)),
-        };
+    let (topology_description_status, topology_description) = if includes_description {
+        match group.topology_description.map(decode_description) {
+            None => (NOT_STORED, None),
+            Some(Err(_)) => (ERROR, None),
+            Some(Ok(description)) => (AVAILABLE, Some(description)),
+        }
+    } else {
+        (NOT_REQUESTED, None)
+    };
 
     Ok(DescribedGroup {
         topology_description,

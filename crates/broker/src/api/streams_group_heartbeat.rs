@@ -245,22 +245,8 @@ async fn create_topics(
     );
 
     let reason = if unauthorized.is_empty() {
-        let config = |config: TopicConfig| CreatableTopicConfig {
-            name: config.key,
-            value: Some(config.value),
-        };
-        let topics = missing.into_iter().map(|topic| CreatableTopic {
-            name: topic.name,
-            num_partitions: topic.partitions,
-            replication_factor: match topic.replication_factor {
-                0 => -1,
-                factor => factor,
-            },
-            configs: topic.topic_configs.into_iter().map(config).collect(),
-            ..Default::default()
-        });
-
-        let creation = parts.topic_creation.create(topics.collect(), Some(ctx));
+        let topics = missing.into_iter().map(to_creatable_topic).collect();
+        let creation = parts.topic_creation.create(topics, Some(ctx));
         let failures =
             tokio::time::timeout(assignment.interval, creation).await.unwrap_or_default();
 
@@ -277,6 +263,21 @@ async fn create_topics(
         if *status == StreamsStatus::MissingInternalTopics {
             *detail = format!("{detail}; {reason}.");
         }
+    }
+}
+
+fn to_creatable_topic(topic: TopicInfo) -> CreatableTopic {
+    let config =
+        |config: TopicConfig| CreatableTopicConfig { name: config.key, value: Some(config.value) };
+    CreatableTopic {
+        name: topic.name,
+        num_partitions: topic.partitions,
+        replication_factor: match topic.replication_factor {
+            0 => -1,
+            factor => factor,
+        },
+        configs: topic.topic_configs.into_iter().map(config).collect(),
+        ..Default::default()
     }
 }
 

@@ -93,28 +93,18 @@ pub(super) fn apply_tls_settings(
     let mut failed = BTreeSet::new();
 
     for (listener, settings) in listener_settings(config, texts) {
-        new.extend(old.get(listener).map(|tls| (listener.to_owned(), tls.clone())));
-        let reloaded = settings.and_then(|settings| match old.get(listener) {
-            Some(tls) if tls.has_settings(&settings) => tls.reload(now),
+        let reloaded = match old.get(listener) {
             Some(tls) => {
-                warn_about_ignored_suites(listener, &settings);
-                let is_starting =
-                    !has_caught_up(parts) || !parts.opened_listeners.lock().contains(listener);
-                // Validate here too, because no broker has seen a change that was sent directly to a controller.
-                if config.roles.broker && listener == config.listeners.inter_broker {
-                    check_inter_broker(&settings, is_starting, now)?;
-                }
-                // At startup, skip the compatibility check against the static stores. The dynamic settings were
-                // validated when they were set, against the stores in use at that time.
-                if is_starting {
-                    return tls.reset(settings).map(|()| true);
-                }
-                tls.replace(settings, now)
+                new.insert(listener.to_owned(), tls.clone());
+                settings.and_then(|settings| {
+                    update_listener(parts, config, listener, tls, settings, now)
+                })
             }
-            None => {
-                load(listener, settings).map(|tls| new.insert(listener.to_owned(), tls).is_none())
-            }
-        });
+            None => match settings.and_then(|settings| load(listener, settings)) {
+                Ok(tls) => Ok(new.insert(listener.to_owned(), tls).is_none()),
+                Err(error) => Err(error),
+            },
+        };
 
         if reloaded.is_err() {
             failed.insert(listener.to_owned());
@@ -125,6 +115,34 @@ pub(super) fn apply_tls_settings(
     register_expiry_metrics(&new, &parts.node.metrics);
     parts.certificates.store(Arc::new(new));
     failed
+}
+
+/// Applies `settings` to a listener that already has certificates; returns whether any were reloaded.
+fn update_listener(
+    parts: &NodeParts,
+    config: &BrokerConfig,
+    listener: &str,
+    tls: &ServerTls,
+    settings: TlsSettings,
+    now: WallTime,
+) -> Result<bool, TlsError> {
+    if tls.has_settings(&settings) {
+        return tls.reload(now);
+    }
+
+    warn_about_ignored_suites(listener, &settings);
+    let is_starting = !has_caught_up(parts) || !parts.opened_listeners.lock().contains(listener);
+    // Validate here too, because no broker has seen a change that was sent directly to a controller.
+    if config.roles.broker && listener == config.listeners.inter_broker {
+        check_inter_broker(&settings, is_starting, now)?;
+    }
+
+    // At startup, skip the compatibility check against the static stores. The dynamic settings were validated when they
+    // were set, against the stores in use at that time.
+    if is_starting {
+        return tls.reset(settings).map(|()| true);
+    }
+    tls.replace(settings, now)
 }
 
 /// Checks that brokers with these dynamic settings accept each other's certificates. At startup the CRL is ignored, as

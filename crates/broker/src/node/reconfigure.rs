@@ -70,20 +70,11 @@ pub(crate) fn validate_security(
         keys.any(|key| key.starts_with(&prefix) || !key.starts_with("listener.name."))
     };
 
-    let mut is_resolved = false;
-    let validated = run_blocking(|| {
-        let (config, texts) = resolve_config(parts, layers)?;
-        is_resolved = true;
-        reject_ineffective_configs(parts, layers, &config)?;
-        validate_certificates(parts, &config, &texts, &is_affected)?;
-        parts.authentication.build_listeners(&config)?;
-        for destination in Destination::ALL {
-            if destination.listener(&config).is_some_and(|it| is_affected(it)) {
-                let is_running = !parts.outgoing_with_static_settings.lock().contains(&destination);
-                outgoing_security(parts, destination, &config, &texts, is_running)?;
-            }
+    let (is_resolved, validated) = run_blocking(|| match resolve_config(parts, layers) {
+        Ok((config, texts)) => {
+            (true, validate_resolved_config(parts, layers, &config, &texts, &is_affected))
         }
-        dynamic_listeners::check_addresses(parts, &config)
+        Err(error) => (false, Err(error)),
     });
 
     // Withhold an error that may quote a config provider's value; otherwise a client could read any secret that the
@@ -101,6 +92,26 @@ pub(crate) fn validate_security(
         )),
         _ => validated,
     }
+}
+
+fn validate_resolved_config(
+    parts: &NodeParts,
+    layers: &Layers,
+    config: &BrokerConfig,
+    texts: &RawConfigs,
+    is_affected: &dyn Fn(&str) -> bool,
+) -> Result<(), String> {
+    reject_ineffective_configs(parts, layers, config)?;
+    validate_certificates(parts, config, texts, is_affected)?;
+    parts.authentication.build_listeners(config)?;
+
+    for destination in Destination::ALL {
+        if destination.listener(config).is_some_and(|it| is_affected(it)) {
+            let is_running = !parts.outgoing_with_static_settings.lock().contains(&destination);
+            outgoing_security(parts, destination, config, texts, is_running)?;
+        }
+    }
+    dynamic_listeners::check_addresses(parts, config)
 }
 
 /// Whether a validation error may quote part of this config's value. Errors may quote the JAAS options of OAUTHBEARER

@@ -60,7 +60,7 @@ impl LoadError {
 pub(super) async fn load_shard<K: CoordinatorKind>(shard: Arc<Shard<K>>) {
     let env = shard.env();
     let started = env.clock.now();
-    let outcome = match replay_with_retry(&shard).await {
+    let failure = match replay_with_retry(&shard).await {
         Ok(Ok((machine, end))) => match wait_until_committed(shard.partition(), end).await {
             Ok(()) => {
                 shard.finish_loading(machine, end);
@@ -77,14 +77,17 @@ pub(super) async fn load_shard<K: CoordinatorKind>(shard: Arc<Shard<K>>) {
         Err(_) => None,
     };
 
-    if shard.is_closed() {
-        return;
+    if !shard.is_closed() {
+        close_after_failed_load(&shard, failure);
     }
+}
 
+/// `failure` is `None` if the load panicked.
+fn close_after_failed_load<K: CoordinatorKind>(shard: &Arc<Shard<K>>, failure: Option<LoadError>) {
     let partition = shard.partition().topic_partition();
     let subject = K::SUBJECT;
-    let source = outcome.as_ref().and_then(std::error::Error::source);
-    match &outcome {
+    let source = failure.as_ref().and_then(std::error::Error::source);
+    match &failure {
         Some(error) if error.blame() == ErrorOrigin::Client => {
             tracing::info!(%partition, %error, "stopped loading {subject}");
         }
@@ -92,7 +95,7 @@ pub(super) async fn load_shard<K: CoordinatorKind>(shard: Arc<Shard<K>>) {
         None => tracing::error!(%partition, "loading {subject} panicked"),
     }
 
-    let has_failed = outcome.is_none_or(|error| error.blame() != ErrorOrigin::Client);
+    let has_failed = failure.is_none_or(|error| error.blame() != ErrorOrigin::Client);
     shard.load_problems.lock().failed_partitions = has_failed.into();
     shard.close();
 }

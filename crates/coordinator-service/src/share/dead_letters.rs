@@ -50,31 +50,23 @@ pub(super) async fn write(
     is_enabled: bool,
 ) -> Option<Offset> {
     let group = &*handle.key.group;
-    let mut end = pending.last()?.records.offsets.end;
+    let pending_end = pending.last()?.records.offsets.end;
     if !is_enabled {
-        return Some(end);
+        return Some(pending_end);
     }
 
     let meter =
         |metric| manager.replicas.node.metrics.meter(metric, &label::ShareGroup { group }.pairs());
-    let mut attempt = async || {
-        let destination = resolve_destination(manager, handle).await?;
-        let source = handle.clone();
-        let target = destination.clone();
-        let letters = pending.to_vec();
-        let now = manager.replicas.node.clock.wall().timestamp();
-        // Building the batch may block on disk reads and decompression.
-        let batch =
-            tokio::task::spawn_blocking(move || build_batch(&source, &target, &letters, now)).await;
-        let (bytes, batch_end) = batch.map_err(|_| WriteFailure::Retriable)??;
-        end = batch_end;
-        let sent = send(manager, destination, bytes).await;
-        meter(&table::DEAD_LETTER_REQUESTS).mark(1);
-        meter(&table::FAILED_DEAD_LETTER_REQUESTS).mark(sent.is_err().into());
-        sent
+    let (result, end) = match prepare_batch(manager, handle, pending).await {
+        Ok(PreparedBatch { destination, bytes, end }) => {
+            let sent = send(manager, destination, bytes).await;
+            meter(&table::DEAD_LETTER_REQUESTS).mark(1);
+            meter(&table::FAILED_DEAD_LETTER_REQUESTS).mark(sent.is_err().into());
+            (sent, end)
+        }
+        Err(failure) => (Err(failure), pending_end),
     };
 
-    let result = attempt().await;
     let ranges =
         pending.iter().map(|letters| &letters.records.offsets).filter(|range| range.start < end);
     let records = ranges.map(|range| range.end.min(end).since(range.start)).sum();
@@ -90,6 +82,31 @@ pub(super) async fn write(
     }
 
     Some(end)
+}
+
+struct PreparedBatch {
+    destination: Destination,
+    bytes: Bytes,
+    /// The source offset after the last dead letter in the batch.
+    end: Offset,
+}
+
+async fn prepare_batch(
+    manager: &SharePartitionManager,
+    handle: &Arc<SharePartitionHandle>,
+    pending: &[DeadLetters],
+) -> Result<PreparedBatch, WriteFailure> {
+    let destination = resolve_destination(manager, handle).await?;
+
+    let source = handle.clone();
+    let target = destination.clone();
+    let letters = pending.to_vec();
+    let now = manager.replicas.node.clock.wall().timestamp();
+    // Building the batch may block on disk reads and decompression.
+    let batch =
+        tokio::task::spawn_blocking(move || build_batch(&source, &target, &letters, now)).await;
+    let (bytes, end) = batch.map_err(|_| WriteFailure::Retriable)??;
+    Ok(PreparedBatch { destination, bytes, end })
 }
 
 fn config_value<'a>(

@@ -223,12 +223,7 @@ impl MarkerSender {
         channel: Channel,
         mut pending: Vec<PendingMarkers>,
     ) -> Vec<PendingMarkers> {
-        let mut is_blocked = BTreeMap::new();
-        let has_blocked_shard = |pending: &mut PendingMarkers| {
-            let Some(shard) = pending.shard.upgrade() else { return false };
-            *is_blocked.entry(shard.index()).or_insert_with(|| shard.is_blocked())
-        };
-        let mut retries = Vec::from_iter(pending.extract_if(.., has_blocked_shard));
+        let mut retries = take_markers_of_blocked_shards(&mut pending);
 
         let mut markers = Vec::new();
         // Drop the markers of closed shards: the new coordinator of their transactions writes them.
@@ -247,12 +242,13 @@ impl MarkerSender {
             Some(node) => {
                 let request = WriteTxnMarkersRequest { markers };
                 let links = self.links.get(channel.index).expect("each channel has links");
-                let sent = links.send(node, &request).await;
-                sent.inspect_err(
-                    |error| tracing::debug!(%node, %error, "failed to send transaction markers"),
-                )
-                .map(|response| response.markers)
-                .ok()
+                match links.send(node, &request).await {
+                    Ok(response) => Some(response.markers),
+                    Err(error) => {
+                        tracing::debug!(%node, %error, "failed to send transaction markers");
+                        None
+                    }
+                }
             }
         };
 
@@ -267,6 +263,15 @@ impl MarkerSender {
         }
         retries
     }
+}
+
+fn take_markers_of_blocked_shards(pending: &mut Vec<PendingMarkers>) -> Vec<PendingMarkers> {
+    let mut is_blocked = BTreeMap::new();
+    let has_blocked_shard = |pending: &mut PendingMarkers| {
+        let Some(shard) = pending.shard.upgrade() else { return false };
+        *is_blocked.entry(shard.index()).or_insert_with(|| shard.is_blocked())
+    };
+    pending.extract_if(.., has_blocked_shard).collect()
 }
 
 /// Reports the completed partitions to the shard; returns the remaining markers.

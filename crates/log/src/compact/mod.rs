@@ -319,12 +319,12 @@ impl<S: Storage> CompactionJob<S> {
             let header = header.map_err(corrupt)?;
 
             let batch = walk.batch();
-            let full = index_batch(&self.params, map, transactions, first, &header, batch);
-            let (records, full) = full.map_err(corrupt)?;
-            self.stats.indexed_records += records;
+            let indexed = index_batch(&self.params, map, transactions, first, &header, batch);
+            let indexed = indexed.map_err(corrupt)?;
+            self.stats.indexed_records += indexed.records;
             self.stats.indexed_bytes += header.total_len() as u64;
             unthrottled_bytes += header.total_len();
-            if full {
+            if indexed.is_map_full {
                 return Ok(false);
             }
 
@@ -344,7 +344,8 @@ impl<S: Storage> CompactionJob<S> {
             }
         }
 
-        self.throttle(unthrottled_bytes, pace).map(|()| true)
+        self.throttle(unthrottled_bytes, pace)?;
+        Ok(true)
     }
 
     /// Rewrites the next group of segments; returns `None` if no group is left. Call it after
@@ -418,7 +419,13 @@ fn remove_leftover_cleaned_files<S: Storage>(location: &LogLocation<S>) -> io::R
     leftovers.try_for_each(|entry| location.storage.remove_file(&entry.path))
 }
 
-/// Adds one batch's keys to the map; returns the number of records read, and whether the map is full.
+struct IndexedBatch {
+    /// The number of records that were read before the map became full.
+    records: u64,
+    is_map_full: bool,
+}
+
+/// Adds one batch's keys to the map.
 fn index_batch(
     params: &CleaningParams,
     map: &mut OffsetMap,
@@ -426,24 +433,24 @@ fn index_batch(
     first: Offset,
     header: &BatchHeader,
     batch: &[u8],
-) -> Result<(u64, bool), BatchError> {
+) -> Result<IndexedBatch, BatchError> {
     if header.attributes.is_control() {
         let kind = control_type(header, batch, &params.limits)?;
         transactions.on_control(header, kind);
-        return Ok((1, false));
+        return Ok(IndexedBatch { records: 1, is_map_full: false });
     }
     if transactions.on_data(header) {
-        return Ok((header.record_count.into(), false));
+        return Ok(IndexedBatch { records: header.record_count.into(), is_map_full: false });
     }
 
     let mut scratch = Bytes::new();
     let body = raw_body(header, batch, &params.limits, &mut scratch)?;
     let mut keys = [([0; 2], Offset::ZERO); PREFETCH_KEYS];
-    let mut count = 0;
+    let mut key_count = 0;
     let mut unused_offsets = header.base_offset..header.next_offset();
     let mut full_after = None;
 
-    for (records, record) in (1..).zip(RawRecords::new(header, body)) {
+    for (records_read, record) in (1..).zip(RawRecords::new(header, body)) {
         let record = record?;
 
         // Offset deltas are not validated if a batch is appended before its topic is compacted.
@@ -460,17 +467,24 @@ fn index_batch(
         if let Some(key) = record.key
             && first <= record.offset
         {
-            keys[count] = (map.hash(key), record.offset);
-            count += 1;
+            keys[key_count] = (map.hash(key), record.offset);
+            key_count += 1;
         }
-        if count == PREFETCH_KEYS || records == u64::from(header.record_count) {
-            let not_stored = count - map.put_all(&keys[..count]);
-            full_after = (not_stored > 0).then(|| records - not_stored as u64);
-            count = 0;
+
+        let is_last = records_read == u64::from(header.record_count);
+        if key_count == PREFETCH_KEYS || is_last {
+            let not_stored = key_count - map.put_all(&keys[..key_count]);
+            if not_stored > 0 {
+                full_after = Some(records_read - not_stored as u64);
+            }
+            key_count = 0;
         }
     }
 
-    Ok((full_after.unwrap_or_else(|| header.record_count.into()), full_after.is_some()))
+    Ok(IndexedBatch {
+        records: full_after.unwrap_or_else(|| header.record_count.into()),
+        is_map_full: full_after.is_some(),
+    })
 }
 
 /// Aborted transactions that overlap `from..to`.

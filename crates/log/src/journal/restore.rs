@@ -85,15 +85,10 @@ impl ReplayTarget {
         let len = file.len()?;
         let end = position.saturating_add(bytes.len() as u64);
         self.verify_up_to(file, len, end)?;
-        let intact_prefix = self
-            .verified_len
-            .checked_sub(position)
-            .and_then(|intact_prefix| usize::try_from(intact_prefix).ok());
-        let intact_prefix = intact_prefix.filter(|intact_prefix| {
-            *intact_prefix < bytes.len()
-                && found.get(..*intact_prefix) == bytes.get(..*intact_prefix)
-        });
-        let Some(intact_prefix) = intact_prefix else { return Ok(RestoreOutcome::Rejected) };
+
+        let Some(intact_prefix) = self.intact_prefix_len(position, bytes, found) else {
+            return Ok(RestoreOutcome::Rejected);
+        };
         let missing = bytes.slice(intact_prefix..);
         let found = found.get(intact_prefix..).unwrap_or_default();
         let Some(next) = self.next_offset_after(&missing) else {
@@ -112,6 +107,13 @@ impl ReplayTarget {
         self.verified_len = end;
         self.next = next;
         Ok(RestoreOutcome::Restored(written.len() as u64))
+    }
+
+    /// How many of `bytes` the verified part of the file already has. `None` unless that part ends within `bytes` and
+    /// agrees with them.
+    fn intact_prefix_len(&self, position: u64, bytes: &[u8], found: &[u8]) -> Option<usize> {
+        let len = usize::try_from(self.verified_len.checked_sub(position)?).ok()?;
+        (len < bytes.len() && found.get(..len) == bytes.get(..len)).then_some(len)
     }
 
     /// Advances `verified_len` over intact batches, until it reaches byte `end` or a batch that is not intact.

@@ -40,6 +40,13 @@ const PRODUCER_SCAN_BYTES: u64 = 8 << 20;
 // The most segments to search. Small ones may roll several times between a batch and its retry.
 const PRODUCER_SCAN_SEGMENTS: usize = 32;
 
+/// A batch that has its offsets and leader epoch, but has not been written yet.
+struct AssignedBatch {
+    header: BatchHeader,
+    header_bytes: [u8; HEADER_LEN],
+    marker: Option<TransactionMarker>,
+}
+
 impl<S: Storage> PartitionLog<S> {
     /// Appends a batch as the partition's leader in `epoch`, assigning the next offsets to its records.
     ///
@@ -150,29 +157,31 @@ impl<S: Storage> PartitionLog<S> {
             header.leader_epoch = Some(epoch);
             header.attributes = prepared.attributes;
             header.max_timestamp = prepared.max_timestamp;
-            let mut head = prepared.header;
-            Patch::set_offset_and_epoch(&mut head, header.base_offset, epoch);
+            let mut header_bytes = prepared.header;
+            Patch::set_offset_and_epoch(&mut header_bytes, header.base_offset, epoch);
+
             let marker = read_marker(&prepared.batch, &self.config.decompress_limits)?;
             next = header.next_offset();
-            assigned.push((header, head, marker));
+            assigned.push(AssignedBatch { header, header_bytes, marker });
         }
 
         let outgoing: InlineVec<OutgoingBatch<'_>> = run
             .iter()
             .zip(&assigned)
-            .map(|(prepared, (header, head, _))| {
+            .map(|(prepared, AssignedBatch { header, header_bytes, .. })| {
                 let body = prepared.batch.bytes().get(HEADER_LEN..).unwrap_or_default();
-                OutgoingBatch { header: *header, header_bytes: head, body }
+                OutgoingBatch { header: *header, header_bytes, body }
             })
             .collect();
         self.write(&outgoing, now)?;
         drop(outgoing);
         debug_assert_eq!(self.end, next, "the log must end after the last assigned offset");
 
-        let infos = run.iter().zip(assigned).map(|(prepared, (header, _, marker))| {
+        let mut infos = InlineVec::with_capacity(run.len());
+        for (prepared, AssignedBatch { header, marker, .. }) in run.iter().zip(assigned) {
             self.epochs.assign(epoch, header.base_offset);
             self.update_producer_state(&header, marker);
-            AppendInfo {
+            infos.push(AppendInfo {
                 base_offset: header.base_offset,
                 last_offset: header.last_offset(),
                 max_timestamp: header.max_timestamp,
@@ -180,9 +189,9 @@ impl<S: Storage> PartitionLog<S> {
                 log_start_offset: self.log_start_offset(),
                 bytes: prepared.size(),
                 duplicate: false,
-            }
-        });
-        Ok(infos.collect())
+            });
+        }
+        Ok(infos)
     }
 
     /// Before the first write after a clean shutdown, verifies that the last batch ends at the recorded log end offset.
@@ -345,21 +354,7 @@ impl<S: Storage> PartitionLog<S> {
 
         let bytes =
             batches.iter().map(|batch| (batch.header_bytes.len() + batch.body.len()) as u64).sum();
-        let newest = max_timestamp(batches.iter().map(|batch| &batch.header));
-
-        let params = self.roll_params();
-        let Self { segments, location, .. } = self;
-        let active = segments.last_mut().expect("a log has at least one segment");
-        let first = batches.first().map_or(at, |batch| batch.header.base_offset);
-        let roll = active.should_roll(location, &params, bytes, last, newest, now);
-        if roll.map_err(|error| self.handle_write_error(at, error.into_io()))? {
-            // If the batches start after an offset gap, still start the new segment at the log end offset, unless
-            // relative offsets would overflow. Recovery treats a gap between segments as a lost write.
-            let base = if last.since(at) <= i32::MAX.unsigned_abs().into() { at } else { first };
-            self.roll_at(base, now).map_err(|source| self.handle_write_error(at, source))?;
-            self.end = base;
-            self.closed_at = None;
-        }
+        self.roll_before_write(batches, last, bytes, now)?;
 
         let interval = self.config.index_interval_bytes;
         let Self { segments, location, .. } = self;
@@ -382,6 +377,36 @@ impl<S: Storage> PartitionLog<S> {
             }
             Err(source) => Err(self.handle_write_error(at, source)),
         }
+    }
+
+    /// Starts a new segment if the active one must not take `batches`, which have this last offset and size.
+    fn roll_before_write(
+        &mut self,
+        batches: &[OutgoingBatch<'_>],
+        last: Offset,
+        bytes: u64,
+        now: WallTime,
+    ) -> Result<(), AppendError> {
+        let at = self.end;
+        let newest = max_timestamp(batches.iter().map(|batch| &batch.header));
+        let params = self.roll_params();
+        let Self { segments, location, .. } = self;
+        let active = segments.last_mut().expect("a log has at least one segment");
+        let must_roll = active
+            .should_roll(location, &params, bytes, last, newest, now)
+            .map_err(|error| self.handle_write_error(at, error.into_io()))?;
+        if !must_roll {
+            return Ok(());
+        }
+
+        // If the batches start after an offset gap, still start the new segment at the log end offset, unless
+        // relative offsets would overflow. Recovery treats a gap between segments as a lost write.
+        let first = batches.first().map_or(at, |batch| batch.header.base_offset);
+        let base = if last.since(at) <= i32::MAX.unsigned_abs().into() { at } else { first };
+        self.roll_at(base, now).map_err(|source| self.handle_write_error(at, source))?;
+        self.end = base;
+        self.closed_at = None;
+        Ok(())
     }
 
     // After a resource shortage the log stays usable, provided that the partial batch can be truncated. After other

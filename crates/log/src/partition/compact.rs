@@ -129,15 +129,14 @@ impl<S: Storage> PartitionLog<S> {
             return Ok(None);
         }
 
-        let sources = self.segments.iter().zip(bases.iter().skip(1)).take(count);
-        let source = |(segment, &next_base): (&Segment<S::File>, &Offset)| {
+        let mut segments = Vec::with_capacity(count);
+        for (segment, &next_base) in self.segments.iter().zip(bases.iter().skip(1)).take(count) {
             let [index_bytes, time_index_bytes, _] = segment.index_bytes();
             let base = segment.base();
             let bytes = segment.size();
             let sizes = SegmentSizes { base, bytes, index_bytes, time_index_bytes };
-            SourceSegment { sizes, modified: segment.modified(), next_base }
-        };
-        let segments = sources.map(source).collect();
+            segments.push(SourceSegment { sizes, modified: segment.modified(), next_base });
+        }
 
         // Include transactions whose abort markers are after the compacted range.
         let aborted = self.aborted_between(bases[0], cleanable.until)?;

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use ottla_record::{BatchError, Compression};
+use ottla_record::{BatchError, BatchHeader, Compression};
 use ottla_types::{LeaderEpoch, Offset, Timestamp, WallTime};
 use twox_hash::XxHash3_64;
 
@@ -99,13 +99,11 @@ impl<S: Storage> ExportJob<S> {
         } = self;
 
         let mut transactions = TransactionTracker::default();
-        let mut entries = aborted.iter().peekable();
-        let mut is_index_intact = true;
+        let mut txn_entries = aborted.iter().peekable();
+        let mut is_txn_index_intact = true;
         let mut scanner = VerifyingScanner::new(&*file, offsets.start, bytes);
-        let mut offset_index = Vec::new();
-        let mut time_index = Vec::<TimeEntry>::new();
-        let mut newest = None;
-        let mut indexed_at = 0;
+        let mut rebuilt =
+            IndexBuilder { interval_bytes: index_interval, ..IndexBuilder::default() };
         let mut is_compressed = false;
         let mut hasher = XxHash3_64::new();
 
@@ -116,46 +114,43 @@ impl<S: Storage> ExportJob<S> {
 
             // The batch checksum covers neither the base offset nor the leader epoch.
             let expected_epoch = epochs.epoch_at(header.base_offset);
-            if offsets.end < header.next_offset()
-                || header.leader_epoch.zip(expected_epoch).is_some_and(|(is, should)| is != should)
-            {
+            let has_wrong_epoch = header
+                .leader_epoch
+                .zip(expected_epoch)
+                .is_some_and(|(found, expected)| found != expected);
+            if offsets.end < header.next_offset() || has_wrong_epoch {
                 return Err(corrupt(BatchError::BaseOffset(header.base_offset.to_wire())));
             }
 
             if let Some(abort) = transactions.observe(&header, scanner.batch()) {
-                let entry = entries.next_if(|txn| txn.last_offset == header.last_offset());
-                is_index_intact &=
-                    entry.map_or_else(|| !abort.has_records(), |txn| abort.matches(txn));
+                let entry = txn_entries.next_if(|txn| txn.last_offset == header.last_offset());
+                is_txn_index_intact &= match entry {
+                    Some(txn) => abort.matches(txn),
+                    None => !abort.has_records(),
+                };
             }
 
             hasher.write(scanner.batch());
-            is_compressed |=
-                position == 0 && header.attributes.compression() != Some(Compression::None);
-            TimeEntry::update_max(&mut newest, &scanner.with_corrected_max_timestamp(header));
-
-            if u64::from(index_interval) < position - indexed_at
-                && let Ok(at) = u32::try_from(position)
-            {
-                offset_index.push(OffsetEntry { offset: header.last_offset(), position: at });
-                time_index.extend(newest.filter(|newest| time_index.last() != Some(newest)));
-                indexed_at = position;
+            if position == 0 {
+                is_compressed = header.attributes.compression() != Some(Compression::None);
             }
+            rebuilt.add_batch(&scanner.with_corrected_max_timestamp(header), position);
         }
 
-        if !is_index_intact || entries.next().is_some() {
+        if !is_txn_index_intact || txn_entries.next().is_some() {
             let text = format!("the transaction index of segment {} is corrupt", offsets.start);
             return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, text).into());
         }
 
+        rebuilt.finish();
         indexes.transactions = encode_index(offsets.start, &aborted);
-        time_index.extend(newest.filter(|newest| time_index.last() != Some(newest)));
-        time_index.retain(|entry| entry.timestamp.0 >= 0);
-        indexes.offsets = encode_index(offsets.start, &offset_index);
-        indexes.timestamps = encode_index(offsets.start, &time_index);
+        indexes.offsets = encode_index(offsets.start, &rebuilt.offset_index);
+        indexes.timestamps = encode_index(offsets.start, &rebuilt.time_index);
         epochs.truncate_from_start(offsets.start);
 
         Ok(ExportedSegment {
-            max_timestamp: time_index
+            max_timestamp: rebuilt
+                .time_index
                 .last()
                 .map_or_else(|| modified.timestamp(), |last| last.timestamp),
             epochs: epochs.entries().to_vec(),
@@ -169,6 +164,45 @@ impl<S: Storage> ExportJob<S> {
             indexes,
             file,
         })
+    }
+}
+
+/// Builds a segment's offset index and time index from its batches.
+#[derive(Default)]
+struct IndexBuilder {
+    interval_bytes: u32,
+    offset_index: Vec<OffsetEntry>,
+    time_index: Vec<TimeEntry>,
+    /// The largest timestamp so far.
+    newest: Option<TimeEntry>,
+    /// The position of the last indexed batch.
+    indexed_at: u64,
+}
+
+impl IndexBuilder {
+    fn add_batch(&mut self, header: &BatchHeader, position: u64) {
+        TimeEntry::update_max(&mut self.newest, header);
+
+        if u64::from(self.interval_bytes) < position - self.indexed_at
+            && let Ok(at) = u32::try_from(position)
+        {
+            self.offset_index.push(OffsetEntry { offset: header.last_offset(), position: at });
+            self.index_newest_timestamp();
+            self.indexed_at = position;
+        }
+    }
+
+    fn finish(&mut self) {
+        self.index_newest_timestamp();
+        self.time_index.retain(|entry| entry.timestamp.0 >= 0);
+    }
+
+    fn index_newest_timestamp(&mut self) {
+        if let Some(newest) = self.newest
+            && self.time_index.last() != Some(&newest)
+        {
+            self.time_index.push(newest);
+        }
     }
 }
 

@@ -250,26 +250,29 @@ impl<S: Storage> PartitionLog<S> {
         let location = &self.location;
 
         // Find the end of the last batch below the bound; a batch that extends beyond it is excluded.
-        let beyond = match segment_end <= upper_bound {
-            true => None,
-            false => segment.locate(location, upper_bound, window)?,
-        };
-        let segment_boundary =
-            Boundary { position: segment.size(), next_offset: segment_end, batch: None };
-        let mut found = beyond.map_or(segment_boundary, Boundary::before);
-
-        let limit = start.position.saturating_add(max_bytes as u64);
-        if found.position <= limit {
-            found.next_offset = found.next_offset.max(start.header.next_offset());
+        let first_excluded = if segment_end <= upper_bound {
+            None
         } else {
-            found = match segment.find_last_boundary(location, &start, limit, window)? {
-                Some(boundary) => boundary,
+            segment.locate(location, upper_bound, window)?
+        };
+        let by_offset = match first_excluded {
+            Some(batch) => Boundary::before(batch),
+            None => Boundary { position: segment.size(), next_offset: segment_end, batch: None },
+        };
+
+        let size_limit = start.position.saturating_add(max_bytes as u64);
+        let boundary = if by_offset.position <= size_limit {
+            let next_offset = by_offset.next_offset.max(start.header.next_offset());
+            Boundary { next_offset, ..by_offset }
+        } else {
+            match segment.find_last_boundary(location, &start, size_limit, window)? {
+                Some(by_size) => by_size,
                 None if min_one_batch => Boundary::after(start),
                 None => return Ok(None),
             }
-        }
+        };
 
-        let Boundary { position: end, next_offset, batch: next_batch } = found;
+        let Boundary { position: end, next_offset, batch: next_batch } = boundary;
         assert!(start.position < end, "a read yields at least one batch");
         let cursor =
             Cursor { offset: next_offset, segment: segment.base(), position: end, next_batch };

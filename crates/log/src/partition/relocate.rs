@@ -421,22 +421,19 @@ impl<S: Storage> Relocation<S> {
         let current = source.location.dir.clone();
         let future = self.future.location.dir.clone();
         let target = future.with_file_name(source.partition.to_string());
-        if if_exists(self.future.location.storage.list(&target))
-            .map_err(target_disk_error)?
-            .is_some()
-        {
+        let existing = if_exists(self.future.location.storage.list(&target));
+        if existing.map_err(target_disk_error)?.is_some() {
             return Err(target_disk_error(io::ErrorKind::AlreadyExists.into()));
         }
 
         source.revoke_jobs().map_err(source_disk_error)?;
         let deleted = current.with_file_name(deleted_dir_name(&source.partition, unique));
         // The old directory's rename must be durable first, so that there are never two current logs.
-        source.rename_dir(deleted.clone()).and_then(|()| source.sync_parent_dir()).map_err(
-            |error| {
-                source.undo_rename_dir(&current);
-                source_disk_error(error)
-            },
-        )?;
+        let renamed = source.rename_dir(deleted.clone());
+        if let Err(error) = renamed.and_then(|()| source.sync_parent_dir()) {
+            source.undo_rename_dir(&current);
+            return Err(source_disk_error(error));
+        }
 
         let renamed = self.future.rename_dir(target);
         match renamed.and_then(|()| self.future.sync_parent_dir()) {
@@ -445,10 +442,11 @@ impl<S: Storage> Relocation<S> {
             Err(error) if self.future.location.dir != future && Shortage::of(&error).is_some() => {}
             Err(error) => {
                 self.future.undo_rename_dir(&future);
-                match self.future.location.dir == future {
-                    true => source.undo_rename_dir(&current),
+                if self.future.location.dir == future {
+                    source.undo_rename_dir(&current);
+                } else {
                     // The partition has no usable directory until the next startup.
-                    false => source.health.fail(),
+                    source.health.fail();
                 }
                 return Err(target_disk_error(error));
             }

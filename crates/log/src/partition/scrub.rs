@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_types::Offset;
@@ -139,20 +139,7 @@ impl<S: Storage> PartitionLog<S> {
     /// The disk failed.
     pub fn rebuild_indexes(&mut self, verified: &VerificationReport) -> Result<usize, LogError> {
         self.reject_if_failed()?;
-        let lost = verified.lost_from();
-        let rebuildable =
-            verified.findings.iter().filter(|finding| finding.problem.remedy() == Remedy::Rebuild);
-        let bases: BTreeSet<Offset> = rebuildable
-            .filter_map(|finding| {
-                let name = finding.path.file_name()?.to_string_lossy();
-                let offset_with = |suffix| offset_in_name(&name, suffix);
-                [INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX]
-                    .into_iter()
-                    .find_map(offset_with)
-            })
-            // Skip the first corrupt segment and all later ones: an index cannot be rebuilt from a corrupt segment.
-            .filter(|base| lost.is_none_or(|lost| *base < lost))
-            .collect();
+        let bases = segments_to_reindex(verified);
 
         // The bounds may be based on a wrong time index.
         self.timestamp_bounds = None;
@@ -181,6 +168,7 @@ impl<S: Storage> PartitionLog<S> {
             let sealed = self.store_scrubbed_indexes(&mut segment);
             self.segments.insert(at, segment);
             sealed.inspect_err(|_| self.health.fail())?;
+
             let txn_index = self.location.dir.join(file_name(base, TXN_INDEX_SUFFIX));
             if verified.findings.iter().any(|finding| finding.path == txn_index) {
                 self.rebuild_txn_index(at)?;
@@ -263,4 +251,24 @@ impl<S: Storage> PartitionLog<S> {
         let closed = self.segments.iter().filter(|s| s.base() != active && !s.is_unsynced());
         closed.map(|segment| (segment.base(), segment.size())).collect()
     }
+}
+
+/// The base offsets of the segments with a wrong index that can be rebuilt.
+fn segments_to_reindex(verified: &VerificationReport) -> BTreeSet<Offset> {
+    let lost = verified.lost_from();
+    verified
+        .findings
+        .iter()
+        .filter(|finding| finding.problem.remedy() == Remedy::Rebuild)
+        .filter_map(|finding| base_offset_of_index(&finding.path))
+        // Skip the first corrupt segment and all later ones: an index cannot be rebuilt from a corrupt segment.
+        .filter(|base| lost.is_none_or(|lost| *base < lost))
+        .collect()
+}
+
+fn base_offset_of_index(path: &Path) -> Option<Offset> {
+    let name = path.file_name()?.to_string_lossy();
+    [INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX]
+        .into_iter()
+        .find_map(|suffix| offset_in_name(&name, suffix))
 }

@@ -43,8 +43,7 @@ pub(crate) struct CheckResult {
     pub(super) has_producers: bool,
     /// Whether any complete batch is a transaction marker.
     pub(super) has_markers: bool,
-    /// Whether the offset index and the time index were empty before they were rebuilt.
-    pub(super) was_empty: [bool; 2],
+    pub(super) was_empty: EmptyIndexes,
     /// End of the last complete batch in the file.
     pub(super) position: u64,
     /// Offset after the last complete batch.
@@ -58,6 +57,13 @@ pub(crate) struct CheckResult {
     pub(super) written: u64,
     /// The position and base offset of the first complete batch that may not have been synced.
     first_unsynced: Option<(u64, Offset)>,
+}
+
+/// Which indexes of a segment were empty before they were rebuilt.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct EmptyIndexes {
+    pub(super) offset_index: bool,
+    pub(super) time_index: bool,
 }
 
 impl<S: Storage> SegmentCheck<S> {
@@ -148,27 +154,23 @@ impl<S: Storage> SegmentCheck<S> {
         let corruption = loop {
             let position = walk.position();
             let previous_end = (position > 0).then(|| walk.next_offset());
-            match walk.next()? {
-                None => break None,
-                Some(Ok(header)) => {
-                    let header = walk.with_corrected_max_timestamp(header);
-                    segment.index_batch(&header, header.total_len() as u64, self.index_interval);
-                    has_producers |= header.producer_id.is_some();
-                    has_markers |= header.producer_id.is_some() && header.attributes.is_control();
-                    if self.unsynced_from.is_some_and(|from| from < header.next_offset()) {
-                        first_unsynced.get_or_insert((position, header.base_offset));
-                    }
-                    if let Some(epoch) = header.leader_epoch
-                        && epochs.last().is_none_or(|last| last.epoch != epoch)
-                    {
-                        epochs.push(EpochBoundary {
-                            epoch,
-                            first_batch: header.base_offset,
-                            previous_end,
-                        });
-                    }
-                }
+            let header = match walk.next()? {
+                Some(Ok(header)) => walk.with_corrected_max_timestamp(header),
                 Some(Err(error)) => break Some(error),
+                None => break None,
+            };
+
+            segment.index_batch(&header, header.total_len() as u64, self.index_interval);
+            has_producers |= header.producer_id.is_some();
+            has_markers |= header.producer_id.is_some() && header.attributes.is_control();
+
+            if self.unsynced_from.is_some_and(|from| from < header.next_offset()) {
+                first_unsynced.get_or_insert((position, header.base_offset));
+            }
+            if let Some(epoch) = header.leader_epoch
+                && epochs.last().is_none_or(|last| last.epoch != epoch)
+            {
+                epochs.push(EpochBoundary { epoch, first_batch: header.base_offset, previous_end });
             }
         };
 
@@ -178,7 +180,8 @@ impl<S: Storage> SegmentCheck<S> {
             Some(_) => end_without_trailing_zeros(file, position, len)?,
             None => len,
         };
-        let was_empty = [index_bytes == 0, time_index_bytes == 0];
+        let was_empty =
+            EmptyIndexes { offset_index: index_bytes == 0, time_index: time_index_bytes == 0 };
 
         Ok(CheckResult {
             epochs,

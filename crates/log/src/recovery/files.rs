@@ -52,6 +52,7 @@ pub(super) fn classify_files<S: Storage>(
     let times = take(TIME_INDEX_SUFFIX);
     let txns = take(TXN_INDEX_SUFFIX);
     let snapshots = take(SNAPSHOT_SUFFIX);
+
     // An index without a log file belongs to a segment that was being removed.
     for orphans in [&indexes, &times, &txns] {
         for (_, entry) in orphans.iter().filter(|(base, _)| !logs.contains_key(base)) {
@@ -68,31 +69,20 @@ pub(super) fn classify_files<S: Storage>(
     let mut unindexed = Vec::new();
     let mut rebuild_txn_index_from = None;
     let mut segments = Vec::with_capacity(logs.len());
-    for (base, log) in &logs {
-        let index = indexes.get(base);
-        let time = times.get(base);
-        let has_valid_len = |entry: Option<&&DirEntry>, len: usize| {
-            entry.is_some_and(|entry| entry.len % len as u64 == 0)
-        };
-        if !has_valid_len(index, OFFSET_ENTRY_LEN) || !has_valid_len(time, TIME_ENTRY_LEN) {
-            unindexed.push(*base);
-        }
-        let txn = txns.get(base);
-        if txn.is_some() && !has_valid_len(txn, TXN_ENTRY_LEN) {
-            rebuild_txn_index_from = rebuild_txn_index_from.or(Some(*base));
-        }
-        let mut lens = [index, time, txn].map(|entry| entry.map_or(0, |entry| entry.len));
-        // A transaction index without a whole entry would count as missing, and never be rewritten.
-        lens[2] = lens[2].next_multiple_of(TXN_ENTRY_LEN as u64);
+    for (&base, log) in &logs {
+        let index = indexes.get(&base).copied();
+        let time = times.get(&base).copied();
+        let txn = txns.get(&base).copied();
 
-        let mut segment = Segment::from_existing_files(*base, log.len, lens, log.modified);
-        segment.use_swap_names([index, time, txn].map(|entry| entry.is_some_and(|e| is_swap(e))));
-        if is_swap(log) {
-            let file = location.storage.open(&log.path).map_err(|e| disk_error(&log.path, e))?;
-            segment.use_swap_file(Arc::new(file));
+        if !has_valid_len(index, OFFSET_ENTRY_LEN) || !has_valid_len(time, TIME_ENTRY_LEN) {
+            unindexed.push(base);
         }
-        segments.push(segment);
+        if txn.is_some() && !has_valid_len(txn, TXN_ENTRY_LEN) {
+            rebuild_txn_index_from.get_or_insert(base);
+        }
+        segments.push(segment_from_files(location, base, log, [index, time, txn])?);
     }
+
     let snapshots = snapshots.into_keys().collect();
     Ok(DirContents {
         segments,
@@ -103,6 +93,32 @@ pub(super) fn classify_files<S: Storage>(
         leftovers: leftovers.len(),
         has_lost_epochs_marker: entries.iter().any(|entry| entry.name == LOST_EPOCHS_FILE),
     })
+}
+
+/// Whether the index file exists and holds only whole entries.
+fn has_valid_len(index: Option<&DirEntry>, entry_len: usize) -> bool {
+    index.is_some_and(|index| index.len % entry_len as u64 == 0)
+}
+
+/// `indexes` are the offset, time and transaction index. Any of the files may still have its `.swap` name.
+fn segment_from_files<S: Storage>(
+    location: &LogLocation<S>,
+    base: Offset,
+    log: &DirEntry,
+    indexes: [Option<&DirEntry>; 3],
+) -> Result<Segment<S::File>, OpenError> {
+    let [index_len, time_len, txn_len] = indexes.map(|entry| entry.map_or(0, |entry| entry.len));
+    // A transaction index without a whole entry would count as missing, and never be rewritten.
+    let txn_len = txn_len.next_multiple_of(TXN_ENTRY_LEN as u64);
+
+    let index_lens = [index_len, time_len, txn_len];
+    let mut segment = Segment::from_existing_files(base, log.len, index_lens, log.modified);
+    segment.use_swap_names(indexes.map(|entry| entry.is_some_and(is_swap)));
+    if is_swap(log) {
+        let file = location.storage.open(&log.path).map_err(|e| disk_error(&log.path, e))?;
+        segment.use_swap_file(Arc::new(file));
+    }
+    Ok(segment)
 }
 
 fn journal_marker_removals(entries: &[DirEntry], is_journal_replayed: bool) -> Vec<RecoveryStep> {

@@ -172,11 +172,11 @@ impl<S: Storage> RecoveryPlanner<S> {
         let Some(first) = (from..self.segments.len()).find(needs_check) else {
             return Ok(self.segments.len());
         };
-        let end = (first..self.segments.len())
+        let count = (first..self.segments.len())
             .take(MAX_CONCURRENT_CHECKS)
             .take_while(needs_check)
-            .count()
-            + first;
+            .count();
+        let end = first + count;
 
         let interval = self.info.config.index_interval_bytes;
         let unsynced_from = (!self.info.clean).then_some(self.info.recovery_point);
@@ -188,6 +188,7 @@ impl<S: Storage> RecoveryPlanner<S> {
             .collect();
 
         run(&mut checks);
+        // Run any checks that the caller has skipped.
         checks.iter_mut().for_each(SegmentCheck::run);
         self.may_have_gaps &= !checks.iter().any(SegmentCheck::has_failed_writes);
 
@@ -235,10 +236,10 @@ impl<S: Storage> RecoveryPlanner<S> {
         // Have the rebuilt indexes synced, because startup after a clean shutdown trusts them.
         segment.set_unsynced(true);
         self.dir_unsynced = true;
-        if !is_active || !checked.was_empty[1] {
+        if !is_active || !checked.was_empty.time_index {
             segment.complete_time_index(location).map_err(|source| disk_error(&path, source))?;
         }
-        if checked.was_empty == [true; 2] && !is_unindexed {
+        if checked.was_empty.offset_index && checked.was_empty.time_index && !is_unindexed {
             segment.note_empty_index_files();
         }
         if self.is_marked_clean || segment.base() < self.trusted_before {
@@ -248,10 +249,21 @@ impl<S: Storage> RecoveryPlanner<S> {
         }
 
         self.last_checked = Some((segment.base(), checked.next));
+        self.check_segment_end(index, unsynced, checked)
+    }
+
+    /// Handles what follows the last intact batch of a segment: preallocated zeros, corruption, or an offset gap.
+    fn check_segment_end(
+        &mut self,
+        index: usize,
+        unsynced: bool,
+        checked: CheckResult,
+    ) -> Result<(), OpenError> {
         let CheckResult { position, next, len, written, .. } = checked;
         let next_base = self.segments.get(index + 1).map(Segment::base);
         let synced_to =
             next_base.map_or(self.info.recovery_point, |base| base.min(self.info.recovery_point));
+
         match checked.corruption {
             // The rest of the file is preallocated zeros that were never trimmed.
             Some(_) if written == position && next >= synced_to => {

@@ -189,7 +189,7 @@ fn replay_from<S: Storage>(
 
         let rebuild_txn_index = rebuild
             .rebuild_txn_index_from
-            .is_some_and(|rebuild_txn_index| rebuild_txn_index <= segment.base());
+            .is_some_and(|first_rebuilt| first_rebuilt <= segment.base());
         if rebuild_txn_index {
             segment.clear_txn_index();
         }

@@ -4,6 +4,7 @@
 //! replaces all segments in its offset range. However, if a `.cleaned` file exists at the same or a lower offset, the
 //! renaming was interrupted, and the `.swap` file is deleted instead.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use ottla_types::Offset;
@@ -51,21 +52,14 @@ pub(super) fn finish_swaps<S: Storage>(
     // could leave only the `.swap` files, which would then look valid.
     steps.push(RecoveryStep::SyncDir);
 
-    let mut replaced = None;
-    for entry in &valid {
-        let name = entry.name.strip_suffix(SWAP_SUFFIX).unwrap_or_default();
-        let Some(base) = offset_in_name(name, LOG_SUFFIX) else { continue };
-        let end = segment_end_offset(location, base, entry)?;
-        let (from, to) = replaced.unwrap_or((base, end));
-        replaced = Some((from.min(base), to.max(end)));
+    if let Some(replaced) = replaced_offsets(location, &valid)? {
+        let is_replaced = |entry: &mut DirEntry| {
+            segment_base_of(entry, "").is_some_and(|base| replaced.contains(&base))
+        };
+        for entry in entries.extract_if(.., is_replaced) {
+            steps.push(RecoveryStep::Remove(entry.path));
+        }
     }
-
-    entries.retain(|entry| {
-        let within = |offset| replaced.is_some_and(|(from, to)| (from..to).contains(&offset));
-        let is_replaced = segment_base_of(entry, "").is_some_and(within);
-        steps.extend(is_replaced.then(|| RecoveryStep::Remove(entry.path.clone())));
-        !is_replaced
-    });
 
     // The replaced segments must be durably deleted before the new ones are renamed.
     steps.push(RecoveryStep::SyncDir);
@@ -79,6 +73,22 @@ pub(super) fn finish_swaps<S: Storage>(
     }
 
     Ok(steps)
+}
+
+/// The offsets from the start of the first `.swap` segment to the end of the last one.
+fn replaced_offsets<S: Storage>(
+    location: &LogLocation<S>,
+    swaps: &[DirEntry],
+) -> Result<Option<Range<Offset>>, OpenError> {
+    let mut replaced = None;
+    for entry in swaps {
+        let name = entry.name.strip_suffix(SWAP_SUFFIX).unwrap_or_default();
+        let Some(base) = offset_in_name(name, LOG_SUFFIX) else { continue };
+        let end = segment_end_offset(location, base, entry)?;
+        let so_far = replaced.unwrap_or(base..end);
+        replaced = Some(so_far.start.min(base)..so_far.end.max(end));
+    }
+    Ok(replaced)
 }
 
 /// The offset in the name of a segment file that has `suffix` appended to its usual suffix.

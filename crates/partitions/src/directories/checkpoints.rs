@@ -234,14 +234,7 @@ impl<S: Storage> DataDir<S> {
         let checkpoints = self.checkpoints.lock();
         let mut entries = live;
         entries.splice(..0, checkpoints.preserved_entries(which));
-        entries.sort_by(|(name, _), (other, _)| name.cmp(other));
-        entries.dedup_by(|later, kept| {
-            let is_same = later.0 == kept.0;
-            if is_same {
-                kept.1 = later.1;
-            }
-            is_same
-        });
+        sort_and_keep_last(&mut entries);
 
         let file = checkpoints.file(which);
         if !file.uncertain && file.offsets.iter().eq(entries.iter().map(|(name, at)| (name, at))) {
@@ -270,4 +263,16 @@ impl<S: Storage> DataDir<S> {
         }
         written
     }
+}
+
+/// Sorts the entries by partition, and keeps only the last one of each.
+fn sort_and_keep_last(entries: &mut Vec<Entry>) {
+    entries.sort_by(|(name, _), (other, _)| name.cmp(other));
+    entries.dedup_by(|(later_name, later_offset), (kept_name, kept_offset)| {
+        let is_same = later_name == kept_name;
+        if is_same {
+            *kept_offset = *later_offset;
+        }
+        is_same
+    });
 }

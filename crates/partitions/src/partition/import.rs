@@ -51,12 +51,15 @@ impl<S: Storage> Partition<S> {
 
         let start_before = replica.log().log_start_offset();
         let end_before = replica.log().end_offset();
-        let extended = end
-            .map_or(Ok(None), |end| replica.skip_remote_records(start, end, now))
-            .and_then(|changes| {
-                Ok((changes, replica.delete_records(start.min(replica.high_watermark()))?))
-            });
-        let (changes, start) = extended.map_err(|error| {
+        let skipped = match end {
+            Some(end) => replica.skip_remote_records(start, end, now),
+            None => Ok(None),
+        };
+        let extended = skipped.and_then(|changes| {
+            let start_after = replica.delete_records(start.min(replica.high_watermark()))?;
+            Ok((changes, start_after))
+        });
+        let (changes, start_after) = extended.map_err(|error| {
             self.handle_log_error(&mut state, &error);
             error_code::log_error_code(&error)
         })?;
@@ -65,7 +68,7 @@ impl<S: Storage> Partition<S> {
             self.notify_waiters(&mut state.waiting, &changes);
             notify_followers(&mut state, end_before);
         }
-        if start_before < start {
+        if start_before < start_after {
             state.waiting.wake_fetches();
             state.waiting.replicas.mark_changed();
         }

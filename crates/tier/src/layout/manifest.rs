@@ -150,6 +150,23 @@ fn decode_ends(text: &str, count: u32) -> Option<Vec<u64>> {
     Some(ends)
 }
 
+/// Where each chunk ends in an object that is encrypted but not compressed.
+fn encrypted_ends(chunk_bytes: u32, segment_bytes: u32) -> Option<Vec<u64>> {
+    if chunk_bytes == 0 {
+        return None;
+    }
+    let count = segment_bytes.div_ceil(chunk_bytes);
+    if count > CHUNKS_MAX {
+        return None;
+    }
+
+    let end_after = |chunks: u64| {
+        let plain_bytes = (chunks * u64::from(chunk_bytes)).min(segment_bytes.into());
+        plain_bytes + chunks * u64::from(OVERHEAD_BYTES)
+    };
+    Some((1..=count.into()).map(end_after).collect())
+}
+
 /// The manifest's copy of the segment's metadata, from which a lost catalog can be rebuilt.
 pub(super) fn describe_segment(
     partition: &TopicIdPartition,
@@ -259,43 +276,32 @@ impl Manifest {
     }
 
     fn blocks(&self, cipher: Option<Arc<Cipher>>) -> Option<Blocks> {
-        let (chunk_bytes, segment_bytes, stored_ends) = match (&self.chunk_index, self.compression)
-        {
-            (ChunkIndex::Fixed { original_file_size, .. }, false) if cipher.is_none() => {
-                (PLAIN_BLOCK_BYTES, *original_file_size, None)
+        let (block_bytes, segment_bytes, stored_ends) = match self.chunk_index {
+            ChunkIndex::Fixed { .. } if self.compression => return None,
+            ChunkIndex::Fixed { original_file_size, .. } if cipher.is_none() => {
+                (PLAIN_BLOCK_BYTES, original_file_size, None)
             }
-            (
-                &ChunkIndex::Fixed {
-                    original_chunk_size: size @ 1..,
-                    original_file_size: total,
-                    ..
-                },
-                false,
-            ) => {
-                let count = Some(total.div_ceil(size)).filter(|count| *count <= CHUNKS_MAX)?;
-                let end = |chunks: u64| {
-                    (chunks * u64::from(size)).min(total.into())
-                        + chunks * u64::from(OVERHEAD_BYTES)
-                };
-                (size, total, Some((1..=count.into()).map(end).collect()))
+            ChunkIndex::Fixed { original_chunk_size, original_file_size, .. } => {
+                let ends = encrypted_ends(original_chunk_size, original_file_size)?;
+                (original_chunk_size, original_file_size, Some(ends))
             }
-            (
-                ChunkIndex::Variable {
-                    original_chunk_size: size @ 1..,
-                    original_file_size,
-                    transformed_chunks,
-                },
-                true,
-            ) => {
-                let ends = decode_ends(transformed_chunks, original_file_size.div_ceil(*size))?;
-                (*size, *original_file_size, Some(ends))
+            ChunkIndex::Variable {
+                original_chunk_size,
+                original_file_size,
+                ref transformed_chunks,
+            } => {
+                if !self.compression || original_chunk_size == 0 {
+                    return None;
+                }
+                let count = original_file_size.div_ceil(original_chunk_size);
+                let ends = decode_ends(transformed_chunks, count)?;
+                (original_chunk_size, original_file_size, Some(ends))
             }
-            _ => return None,
         };
 
         Some(Blocks {
             segment_bytes: segment_bytes.into(),
-            block_bytes: chunk_bytes.into(),
+            block_bytes: block_bytes.into(),
             stored_ends,
             is_compressed: self.compression,
             cipher,

@@ -120,6 +120,7 @@ impl RemoteReader {
         let mut remaining = (share as u64).min(INITIAL_READ_AHEAD_BYTES + 2 * served);
 
         let partition = &log.view.partition;
+        // Only the first extent is read from `position`; later ones are read from their start.
         let mut position = Some(position);
         let next = |previous: &Extent<'_>| {
             let end = previous.offsets.end;
@@ -132,24 +133,26 @@ impl RemoteReader {
             let download = || self.download(partition, segment, key, Target::Info(segment.clone()));
             let Ok(info) = cache.prefetch(key, now, download) else { return };
 
-            let mut len = u64::from(segment.bytes);
+            let mut unread = u64::from(segment.bytes);
             if let Some(Cached::Info(info)) = info {
                 let from = position
                     .unwrap_or_else(|| info.summary.position_of_offset(extent.offsets.start));
-                len = len.saturating_sub(from);
+                unread = unread.saturating_sub(from);
+                let to = from + remaining.min(unread);
+
                 let block_bytes = info.blocks.block_bytes;
-                for index in from / block_bytes..(from + remaining.min(len)).div_ceil(block_bytes) {
+                for index in from / block_bytes..to.div_ceil(block_bytes) {
                     let key = CacheKey::Block(segment.id, index);
                     let Some(block) = info.blocks.get(index) else { break };
                     let download = || self.download(partition, segment, key, Target::Block(block));
-                    if len > 0 && cache.prefetch(key, now, download).is_err() {
+                    if unread > 0 && cache.prefetch(key, now, download).is_err() {
                         return;
                     }
                 }
             }
 
             position = None;
-            remaining = remaining.saturating_sub(len);
+            remaining = remaining.saturating_sub(unread);
             if remaining == 0 {
                 return;
             }

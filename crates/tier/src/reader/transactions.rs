@@ -1,5 +1,6 @@
 //! Finds the aborted transactions among remote records. Their markers may be in later segments or in the local log.
 
+use std::ops::Range;
 use std::task::{Poll, ready};
 
 use ottla_log::AbortedTransaction;
@@ -29,19 +30,7 @@ impl RemoteReader {
                 // Later markers are in the next extent, or belong to a discarded lineage.
                 let markers = extent.offsets.start..extent.offsets.end.min(local_start);
                 let aborted = info.summary.aborted_transactions();
-                let first = aborted.partition_point(|it| it.last_offset < markers.start);
-                let mut is_complete = false;
-                for transaction in
-                    aborted.iter().skip(first).take_while(|it| it.last_offset < markers.end)
-                {
-                    if transaction.first_offset < end {
-                        found.push(*transaction);
-                    }
-                    is_complete = end <= transaction.last_stable_offset;
-                    if is_complete {
-                        break;
-                    }
-                }
+                let is_complete = collect_aborted(aborted, &markers, end, &mut found);
 
                 let has_ended = markers.end == extent.segment.offsets.end
                     && info.first_open_transaction.is_none_or(|first| end <= first);
@@ -60,4 +49,24 @@ impl RemoteReader {
         found.sort_by_key(|transaction| transaction.first_offset);
         Poll::Ready(Ok(found))
     }
+}
+
+/// Adds to `found` the transactions that begin before `end` and were aborted within `markers`. Returns true if one of
+/// those markers shows that no transaction before `end` is still open.
+fn collect_aborted(
+    aborted: &[AbortedTransaction],
+    markers: &Range<Offset>,
+    end: Offset,
+    found: &mut Vec<AbortedTransaction>,
+) -> bool {
+    let first = aborted.partition_point(|it| it.last_offset < markers.start);
+    for transaction in aborted.iter().skip(first).take_while(|it| it.last_offset < markers.end) {
+        if transaction.first_offset < end {
+            found.push(*transaction);
+        }
+        if end <= transaction.last_stable_offset {
+            return true;
+        }
+    }
+    false
 }

@@ -351,16 +351,27 @@ fn decode(
 
         let records = Batch::parse_checked(batch.into_bytes())
             .and_then(|it| it.records(&DecompressLimits::default()));
-        let Ok(records) = records.map_err(|error| report(header.base_offset, error.into())) else {
-            continue;
+        let records = match records {
+            Ok(records) => records,
+            Err(error) => {
+                report(header.base_offset, error.into());
+                continue;
+            }
         };
+
         for record in records {
-            let Ok(record) = record.map_err(|error| report(header.base_offset, error.into()))
-            else {
-                break;
+            let record = match record {
+                Ok(record) => record,
+                Err(error) => {
+                    report(header.base_offset, error.into());
+                    break;
+                }
             };
+            if record.offset < from {
+                continue;
+            }
+
             match Event::decode(record.value.unwrap_or_default()) {
-                _ if record.offset < from => {}
                 Ok(event) => events.extend(event),
                 Err(error) => report(record.offset, error.into()),
             }

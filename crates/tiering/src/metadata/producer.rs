@@ -64,18 +64,16 @@ impl MetadataTopic {
         let response =
             self.links.send(leader, &request).await.map_err(|error| error.to_string())?;
         let result = response.responses.first().and_then(|topic| topic.partition_responses.first());
-        match result
-            .map(|it| (ErrorCode::from_code(it.error_code), Offset::from_wire(it.base_offset)))
+        let code = result.and_then(|it| ErrorCode::from_code(it.error_code));
+        let base = result.and_then(|it| Offset::from_wire(it.base_offset));
+        if code == Some(ErrorCode::None)
+            && let Some(base) = base
         {
-            Some((Some(ErrorCode::None), Some(base))) => {
-                Ok((topic.id, index, base.plus(events.len() as u64)))
-            }
-            other => {
-                let code =
-                    other.and_then(|(code, _)| code).unwrap_or(ErrorCode::UnknownServerError);
-                Err(format!("broker {leader} responded with {code} for partition {index}"))
-            }
+            return Ok((topic.id, index, base.plus(events.len() as u64)));
         }
+
+        let code = code.unwrap_or(ErrorCode::UnknownServerError);
+        Err(format!("broker {leader} responded with {code} for partition {index}"))
     }
 
     async fn wait_until_applied(&self, (topic, index, end): Written) {

@@ -36,32 +36,35 @@ pub(crate) fn create(
         parts.controller.as_ref(),
         Request::CreateAcls(acls),
         move |response| {
-            let response = match response {
-                Ok(Response::AclsCreated(results)) => Ok(results),
-                other => Err(other.err().unwrap_or_else(unexpected_response)),
-            };
-
-            let created = response.as_deref().unwrap_or_default().iter();
-            for (result, acl) in created.clone().zip(&requested) {
-                if result.is_ok() {
-                    audit_change(&permissions, "created", acl);
+            let outcomes = match response {
+                Ok(Response::AclsCreated(created)) => {
+                    for (result, acl) in created.iter().zip(&requested) {
+                        if result.is_ok() {
+                            audit_change(&permissions, "created", acl);
+                        }
+                    }
+                    merge_outcomes(checks, created)
                 }
-            }
-
-            let mut created = created;
-            let mut result = |check: &Outcome| match (&response, check) {
-                (Err(error), _) | (_, Err(error)) => error_fields(error),
-                (Ok(_), Ok(())) => created
-                    .next()
-                    .map_or_else(|| error_fields(&unexpected_response()), outcome_fields),
+                other => vec![Err(other.err().unwrap_or_else(unexpected_response)); checks.len()],
             };
-            let results = checks.iter().map(|check| {
-                let (error_code, error_message) = result(check);
+
+            let results = outcomes.iter().map(|outcome| {
+                let (error_code, error_message) = outcome_fields(outcome);
                 AclCreationResult { error_code, error_message }
             });
             CreateAclsResponse { results: results.collect(), ..Default::default() }
         },
     )
+}
+
+/// One outcome per requested ACL. `created` has the controller's outcomes for those that passed their check, in order.
+fn merge_outcomes(checks: Vec<Outcome>, created: Vec<Outcome>) -> Vec<Outcome> {
+    let mut created = created.into_iter();
+    let mut outcomes = checks;
+    for outcome in outcomes.iter_mut().filter(|check| check.is_ok()) {
+        *outcome = created.next().unwrap_or_else(|| Err(unexpected_response()));
+    }
+    outcomes
 }
 
 fn audit_change(permissions: &Permissions, action: &str, acl: &Acl) {
@@ -124,11 +127,11 @@ pub(crate) fn delete(
                 other => vec![Err(other.err().unwrap_or_else(unexpected_response)); filter_count],
             };
 
-            results
-                .iter()
-                .flatten()
-                .flatten()
-                .for_each(|acl| audit_change(&permissions, "deleted", acl));
+            for deleted in results.iter().flatten() {
+                for acl in deleted {
+                    audit_change(&permissions, "deleted", acl);
+                }
+            }
 
             let filter_results = results.into_iter().map(|result| match result {
                 Ok(deleted) => DeleteAclsFilterResult {

@@ -70,11 +70,13 @@ pub(crate) fn fetch(
     };
 
     let status = fetch.quorum.status();
-    let wait = u64::try_from(request.max_wait_ms).map(Duration::from_millis);
-    let (Ok(wait), true) = (wait, is_valid_position(requested)) else {
-        let mut data = fetch.empty_partition();
-        data.error_code = ErrorCode::InvalidRequest.code();
-        return Reply::Now(fetch.build_response(&status, data));
+    let wait = match u64::try_from(request.max_wait_ms) {
+        Ok(millis) if is_valid_position(requested) => Duration::from_millis(millis),
+        _ => {
+            let mut data = fetch.empty_partition();
+            data.error_code = ErrorCode::InvalidRequest.code();
+            return Reply::Now(fetch.build_response(&status, data));
+        }
     };
 
     match fetch.try_read(&status) {

@@ -20,6 +20,11 @@ use super::{MutationParts, error_fields, outcome_fields, send_within_quota, unex
 use crate::authorization::Permissions;
 use crate::request::{Reply, RequestContext};
 
+// From these versions on, a request that exceeds the controller mutation quota is rejected instead of throttled.
+const CREATE_STRICT_VERSION: i16 = 6;
+const DELETE_STRICT_VERSION: i16 = 5;
+const PARTITIONS_STRICT_VERSION: i16 = 3;
+
 pub(crate) fn create(
     parts: MutationParts<'_>,
     ctx: &RequestContext,
@@ -52,7 +57,7 @@ pub(crate) fn create(
     let has_details = ctx.version >= 5;
     let controller_request = Request::CreateTopics(CreateTopics { topics, validate_only });
 
-    send_within_quota(parts, ctx, 6, controller_request, move |response| {
+    send_within_quota(parts, ctx, CREATE_STRICT_VERSION, controller_request, move |response| {
         let mut topics: Vec<_> = match response {
             Ok(Response::TopicsCreated(created)) => {
                 let result = |topic| created_result(topic, has_details.then_some(&permissions));
@@ -182,7 +187,8 @@ pub(crate) fn delete(
     let requested = selectors.clone();
     let is_old_version = ctx.version < 3;
 
-    send_within_quota(parts, ctx, 5, Request::DeleteTopics(selectors), move |response| {
+    let controller_request = Request::DeleteTopics(selectors);
+    send_within_quota(parts, ctx, DELETE_STRICT_VERSION, controller_request, move |response| {
         // Clients before version 3 do not know TOPIC_DELETION_DISABLED.
         let response = response.map_err(|error| match error.code {
             ErrorCode::TopicDeletionDisabled if is_old_version => {
@@ -304,7 +310,7 @@ pub(crate) fn create_partitions(
     let validate_only = request.validate_only;
     let controller_request = Request::CreatePartitions(CreatePartitions { topics, validate_only });
 
-    send_within_quota(parts, ctx, 3, controller_request, move |response| {
+    send_within_quota(parts, ctx, PARTITIONS_STRICT_VERSION, controller_request, move |response| {
         let mut results: Vec<(Str, Outcome)> = match response {
             Ok(Response::PartitionsCreated(results)) => {
                 results.into_iter().map(|(name, result)| (Str::from(name), result)).collect()

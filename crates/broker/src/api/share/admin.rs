@@ -152,13 +152,14 @@ pub(super) fn force_acknowledge(
         }
 
         let (error_code, error_message) = error_fields(&result);
+        let (TopicId(topic_id), partition_index) = key;
         let partitions = vec![acknowledged::PartitionData {
-            partition_index: key.1,
+            partition_index,
             error_code,
             error_message,
             ..Default::default()
         }];
-        let topic = acknowledged::ShareAcknowledgeTopicResponse { topic_id: key.0.0, partitions };
+        let topic = acknowledged::ShareAcknowledgeTopicResponse { topic_id, partitions };
         ShareAcknowledgeResponse { responses: vec![topic], ..Default::default() }
     })
 }

@@ -40,42 +40,44 @@ pub(crate) fn handle(
     }
 
     let timeout = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
-    match PendingShareFetch::validate_and_acknowledge(parts, ctx, &request) {
-        Ok((mut fetch, acks)) => {
-            let config = parts.coordinators.shares.partitions.config(&fetch.id.0);
-            let deadline = Instant::now() + timeout;
-            let uncached = fetch.share_partitions.iter().filter_map(|(_, share_partition)| {
-                share_partition.begin_fetch(&config, fetch.max_bytes)
-            });
-            // A range holds its file open until it has been loaded.
-            let uncached = Vec::from_iter(uncached.filter(|range| !is_scarce(range)));
-
-            let is_ready = uncached.is_empty() && fetch.revalidations.is_empty();
-            if is_ready {
-                // Acquire available records right away, to preserve the order of the connection's requests.
-                fetch.acquire_records(!timeout.is_zero());
-            }
-
-            Reply::later(async move {
-                if !uncached.is_empty() {
-                    fetch.parts.disk_reads.load(uncached).await;
-                }
-                fetch.reload_stale_partitions().await;
-                if !is_ready && fetch.is_session_open() {
-                    fetch.acquire_records(!timeout.is_zero());
-                }
-                fetch.finish(acks, deadline).await
-            })
-        }
+    let (mut fetch, acks) = match PendingShareFetch::validate_and_acknowledge(parts, ctx, &request)
+    {
+        Ok(accepted) => accepted,
         // Delay the error, or the member would retry immediately.
         Err(rejection) if rejection.code == ErrorCode::ShareSessionLimitReached => {
-            Reply::later(async move {
+            return Reply::later(async move {
                 sleep(timeout).await;
                 error_response!(ShareFetchResponse, rejection)
-            })
+            });
         }
-        Err(rejection) => Reply::Now(error_response!(ShareFetchResponse, rejection)),
+        Err(rejection) => return Reply::Now(error_response!(ShareFetchResponse, rejection)),
+    };
+
+    let config = parts.coordinators.shares.partitions.config(&fetch.id.0);
+    let deadline = Instant::now() + timeout;
+    let uncached = fetch
+        .share_partitions
+        .iter()
+        .filter_map(|(_, share_partition)| share_partition.begin_fetch(&config, fetch.max_bytes));
+    // A range holds its file open until it has been loaded.
+    let uncached = Vec::from_iter(uncached.filter(|range| !is_scarce(range)));
+
+    let is_ready = uncached.is_empty() && fetch.revalidations.is_empty();
+    if is_ready {
+        // Acquire available records right away, to preserve the order of the connection's requests.
+        fetch.acquire_records(!timeout.is_zero());
     }
+
+    Reply::later(async move {
+        if !uncached.is_empty() {
+            fetch.parts.disk_reads.load(uncached).await;
+        }
+        fetch.reload_stale_partitions().await;
+        if !is_ready && fetch.is_session_open() {
+            fetch.acquire_records(!timeout.is_zero());
+        }
+        fetch.finish(acks, deadline).await
+    })
 }
 
 pub(super) fn acquired_to_wire(

@@ -7,8 +7,8 @@ use std::time::Duration;
 use ottla_codec::{Message as _, Reader, encode_to_bytes};
 use ottla_config::{BalancerConfig, Layers};
 use ottla_metadata::controller::{
-    AlterConfigs, AlterReassignments, ConfigOp, ElectLeaders, Request, Response, format_broker_ids,
-    parse_broker_ids,
+    AlterConfigs, AlterReassignments, ConfigOp, ElectLeaders, Outcome, Request, Response,
+    format_broker_ids, parse_broker_ids,
 };
 use ottla_metadata::{ClusterImage, ConfigResource};
 use ottla_node_context::NodeContext;
@@ -124,24 +124,9 @@ impl Driver {
                 results.into_iter().find_map(|(_, result)| result.err())
             }
             Response::ReassignmentsAltered(topics) => {
-                let results = topics
-                    .iter()
-                    .flat_map(|(topic, results)| results.iter().map(move |it| (topic, it)));
-                for (topic, (index, result)) in results {
-                    let name = TopicName::parse(topic).ok().zip(PartitionIndex::from_wire(*index));
-                    let Some(((topic, index), scheduler)) = name.zip(self.balancer.scheduler())
-                    else {
-                        continue;
-                    };
-
-                    let partition = TopicPartition::new(topic, index);
-                    match result {
-                        Ok(()) => scheduler.confirm(&partition),
-                        Err(error) => {
-                            tracing::warn!(%partition, %error, "the controller rejected a reassignment of the \
-                                balancer");
-                            scheduler.reject(&partition);
-                        }
+                for (topic, results) in &topics {
+                    for (index, result) in results {
+                        self.record_reassignment_result(topic, *index, result);
                     }
                 }
                 None
@@ -154,6 +139,21 @@ impl Driver {
             tracing::warn!(%error, "a request of the balancer failed; retrying");
         }
         error.is_none()
+    }
+
+    fn record_reassignment_result(&mut self, topic: &str, index: i32, result: &Outcome) {
+        let Ok(topic) = TopicName::parse(topic) else { return };
+        let Some(index) = PartitionIndex::from_wire(index) else { return };
+        let Some(scheduler) = self.balancer.scheduler() else { return };
+
+        let partition = TopicPartition::new(topic, index);
+        match result {
+            Ok(()) => scheduler.confirm(&partition),
+            Err(error) => {
+                tracing::warn!(%partition, %error, "the controller rejected a reassignment of the balancer");
+                scheduler.reject(&partition);
+            }
+        }
     }
 
     fn reload_config(&mut self) {
