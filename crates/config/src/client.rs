@@ -19,12 +19,11 @@ pub fn resolve_client_settings(
     let java = SystemProperties::read(&lookup.env("KAFKA_OPTS").unwrap_or_default(), lookup);
 
     let providers = Providers::read_with_implicit(&texts)?;
-    let resolve = |name: &str, text: &mut String| {
-        providers.resolve(name, text, lookup).map(|resolved| {
-            resolved.into_iter().for_each(|resolved| *text = resolved);
-        })
-    };
-    texts.iter_mut().try_for_each(|(name, text)| resolve(name, text))?;
+    for (name, text) in &mut texts {
+        if let Some(resolved) = providers.resolve(name, text, lookup)? {
+            *text = resolved;
+        }
+    }
 
     if java.checks_revocation() {
         texts.insert(RevocationConfig::FETCH_KEY.to_owned(), "true".to_owned());
@@ -38,12 +37,16 @@ pub fn resolve_client_settings(
 
     let mechanism = get("sasl.mechanism").unwrap_or("GSSAPI").to_owned();
     let mut modules = get("sasl.jaas.config").map(str::to_owned);
-    if let (None, Some(path)) = (&modules, java.jaas_file()) {
-        let module = jaas_file::find_client_login_module(path, &java, lookup, &mechanism);
-        let error = |error| {
+    if modules.is_none()
+        && let Some(path) = java.jaas_file()
+    {
+        let file_error = |error| {
             ConfigError::rule_violation(format!("JAAS file {path} (set in KAFKA_OPTS): {error}"))
         };
-        resolve(path, modules.insert(module.map_err(error)?))?;
+        let module = jaas_file::find_client_login_module(path, &java, lookup, &mechanism)
+            .map_err(file_error)?;
+        let resolved = providers.resolve(path, &module, lookup)?;
+        modules = Some(resolved.unwrap_or(module));
     }
 
     if let Some(modules) = modules {

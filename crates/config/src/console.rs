@@ -83,7 +83,6 @@ impl ConsoleConfig {
     /// Warnings about settings that have no effect, or that expose the cluster.
     pub(crate) fn warnings(&self, config: &BrokerConfig, texts: &RawConfigs) -> Vec<String> {
         let mut warnings = Vec::new();
-        let is_explicit = matches!(self.mode, ConsoleMode::ReadOnly | ConsoleMode::ReadWrite);
         for host in self.allowed_hosts.iter().filter(|host| host.contains([':', '/', '*'])) {
             warnings.push(format!(
                 "ottla.console.allowed.hosts: {host} matches no host; use a host name without a scheme, port or wildcard"
@@ -116,11 +115,19 @@ impl ConsoleConfig {
             }
         }
 
+        if matches!(self.mode, ConsoleMode::ReadOnly | ConsoleMode::ReadWrite) {
+            warnings.extend(self.access_warnings(config));
+        }
+        warnings
+    }
+
+    /// Warnings about how users reach the console and authenticate.
+    fn access_warnings(&self, config: &BrokerConfig) -> Vec<String> {
+        let mut warnings = Vec::new();
         let has_sasl = config.listeners.broker().any(|it| {
             it.protocol.has_sasl() && self.listener.as_ref().is_none_or(|name| *name == it.name)
         });
-        if is_explicit && !has_sasl && config.http.token.is_some() && config.http.password.is_none()
-        {
+        if !has_sasl && config.http.token.is_some() && config.http.password.is_none() {
             warnings.push(
                 "browsers cannot open the console: it has no sign-in, and they cannot send the token; set \
                  ottla.http.password.file too"
@@ -130,9 +137,6 @@ impl ConsoleConfig {
 
         let exposed = config.http_listener.as_ref().filter(|at| !is_loopback(&at.to_string()));
         let Some(address) = exposed else { return warnings };
-        if !is_explicit {
-            return warnings;
-        }
 
         if has_sasl && !config.http.has_login() {
             warnings.push(format!(

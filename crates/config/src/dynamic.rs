@@ -80,30 +80,12 @@ impl Layers {
         let cluster = valid_configs(cluster, Target::ClusterDefault, &mut ignored);
         let broker = valid_configs(broker, Target::Broker, &mut ignored);
 
-        let empty = RawConfigs::new();
-        let without_new_listeners =
-            dynamic_listeners::fallback_configs(&self.static_config, &broker);
-        let mut only_listeners = without_new_listeners.clone();
-        only_listeners.retain(|name, _| is_listener_config(name));
-        let mut candidates = vec![
-            (&cluster, &broker),
-            (&cluster, &without_new_listeners),
-            (&empty, &broker),
-            (&cluster, &only_listeners),
-        ];
-        candidates.dedup();
+        let mut layers = self.with_first_valid_layers(&cluster, &broker, &mut ignored);
 
-        let mut valid =
-            candidates.into_iter().map(|(cluster, broker)| self.with_layers(cluster, broker));
-        let valid = valid.find(|layers| {
-            layers.validated_config().map_err(|errors| ignored.extend(errors)).is_ok()
-        });
-        let mut layers = valid.unwrap_or_else(|| self.with_layers(&empty, &only_listeners));
-
-        if dynamic_listeners::LISTENER_KEYS
+        let ignores_listeners = dynamic_listeners::LISTENER_KEYS
             .iter()
-            .any(|key| layers.broker.get(*key) != broker.get(*key))
-        {
+            .any(|key| layers.broker.get(*key) != broker.get(*key));
+        if ignores_listeners {
             ignored.push(ConfigError::rule_violation(
                 "a dynamic config conflicts with this node's static configuration, so any listener that the \
                  dynamic `listeners` or `listener.security.protocol.map` adds, removes or changes stays closed: \
@@ -123,6 +105,39 @@ impl Layers {
             .or_else(|| first_ignored(&broker, &layers.broker));
 
         (layers, ignored)
+    }
+
+    /// Applies the first combination of the layers that satisfies the cross-key rules, and adds the errors of the
+    /// rejected combinations to `ignored`.
+    fn with_first_valid_layers(
+        &self,
+        cluster: &RawConfigs,
+        broker: &RawConfigs,
+        ignored: &mut Vec<ConfigError>,
+    ) -> Self {
+        let empty = RawConfigs::new();
+        let without_new_listeners =
+            dynamic_listeners::fallback_configs(&self.static_config, broker);
+        let mut only_listeners = without_new_listeners.clone();
+        only_listeners.retain(|name, _| is_listener_config(name));
+
+        let mut candidates = vec![
+            (cluster, broker),
+            (cluster, &without_new_listeners),
+            (&empty, broker),
+            (cluster, &only_listeners),
+        ];
+        candidates.dedup();
+
+        for (cluster_layer, broker_layer) in candidates {
+            let layers = self.with_layers(cluster_layer, broker_layer);
+            match layers.validated_config() {
+                Ok(_) => return layers,
+                Err(errors) => ignored.extend(errors),
+            }
+        }
+
+        self.with_layers(&empty, &only_listeners)
     }
 
     /// Returns the effective configuration, and also checks that dynamic listeners do not change anything that must

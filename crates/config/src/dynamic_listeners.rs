@@ -30,38 +30,44 @@ pub(crate) fn fallback_configs(static_config: &RawConfigs, dynamic: &RawConfigs)
         return fallback;
     };
 
-    let stored = dynamic.get("listeners").unwrap_or(static_value);
-    let name_of = |entry: &String| {
-        parse_listener_endpoint(entry).map(|(name, ..)| name.to_uppercase()).unwrap_or_default()
-    };
-    let stored = split_list(stored);
     let static_listeners = config.listeners;
-    let stored_map = dynamic.get("listener.security.protocol.map").map(|map| split_list(map));
-    let is_unchanged = |entry: &String, name: &String| {
-        let has_protocol = |pair: &String| {
-            pair.rsplit_once(':').is_some_and(|(listener, protocol)| {
-                listener.trim().eq_ignore_ascii_case(name)
-                    && SecurityProtocol::parse(protocol.trim()).as_ref()
-                        == static_listeners.protocols.get(name)
-            })
-        };
-        stored.iter().any(|it| it.eq_ignore_ascii_case(entry))
-            && stored_map.as_ref().is_none_or(|map| map.iter().any(has_protocol))
-    };
+    let dynamic_entries = split_list(dynamic.get("listeners").unwrap_or(static_value));
+    let dynamic_protocols =
+        dynamic.get("listener.security.protocol.map").map(|map| split_list(map));
 
-    let is_retained = |entry: &String| {
-        let name = name_of(entry);
-        is_unchanged(entry, &name)
-            || static_listeners.is_controller(&name)
-            || static_listeners.advertised.iter().any(|it| it.name == name)
-    };
+    let mut retained = Vec::new();
+    let mut removed = Vec::new();
+    for entry in split_list(static_value) {
+        let name = parse_listener_endpoint(&entry)
+            .map(|(name, ..)| name.to_uppercase())
+            .unwrap_or_default();
+        let keeps_endpoint = dynamic_entries.iter().any(|other| other.eq_ignore_ascii_case(&entry));
+        let keeps_protocol = dynamic_protocols
+            .as_ref()
+            .is_none_or(|map| has_static_protocol(map, &name, &static_listeners));
+        let is_required = static_listeners.is_controller(&name)
+            || static_listeners.advertised.iter().any(|listener| listener.name == name);
 
-    let (retained, removed): (Vec<_>, Vec<_>) =
-        split_list(static_value).into_iter().partition(is_retained);
+        if (keeps_endpoint && keeps_protocol) || is_required {
+            retained.push(entry);
+        } else {
+            removed.push(entry);
+        }
+    }
+
     if !removed.is_empty() {
         fallback.insert("listeners".to_owned(), retained.join(","));
     }
     fallback
+}
+
+/// Whether `protocol_map`, a list of `NAME:PROTOCOL`, gives the listener `name` the same protocol as the static config.
+fn has_static_protocol(protocol_map: &[String], name: &str, static_listeners: &Listeners) -> bool {
+    let static_protocol = static_listeners.protocols.get(name);
+    protocol_map.iter().filter_map(|pair| pair.rsplit_once(':')).any(|(listener, protocol)| {
+        listener.trim().eq_ignore_ascii_case(name)
+            && SecurityProtocol::parse(protocol.trim()).as_ref() == static_protocol
+    })
 }
 
 /// Checks that the listeners other nodes and clients rely on still match the static settings.

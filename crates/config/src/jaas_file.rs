@@ -45,20 +45,9 @@ pub(crate) fn derive_jaas_settings(
     texts: &RawConfigs,
 ) -> Result<Vec<JaasSetting>, String> {
     let sections = parse_sections(&lookup.file(path)?, java)?;
-    let get = |key: &str| texts.get(key).map(String::as_str).unwrap_or_default();
-    let local_listeners =
-        get("listeners").split(',').filter_map(|entry| Some(entry.split_once("://")?.0));
-    let controller_listeners = get("controller.listener.names").split(',');
 
-    let mut found: Vec<JaasSetting> = Vec::new();
-    let mut seen = BTreeSet::new();
-    let all =
-        local_listeners.chain(controller_listeners).chain([get("inter.broker.listener.name")]);
-    for listener in all.map(|name| name.trim().to_lowercase()) {
-        if !seen.insert(listener.clone()) || listener.is_empty() {
-            continue;
-        }
-
+    let mut found = Vec::new();
+    for listener in listener_names(texts) {
         let listener_section = format!("{listener}.{SERVER_SECTION}");
         let find_section = |name: &str| sections.iter().find(|section| section.name == name);
         let Some(section) =
@@ -67,27 +56,54 @@ pub(crate) fn derive_jaas_settings(
             continue;
         };
 
-        // Custom login modules are unsupported and must not be silently ignored. Their mechanism is unknown, so assign
-        // the first custom module to every mechanism; any SASL listener then rejects it.
-        let custom = section.modules.iter().find(|module| supported_mechanisms(module).is_empty());
-        let custom = custom.map(|module| (module, &ALL_MECHANISMS[..]));
-        let modules = section.modules.iter().map(|module| (module, supported_mechanisms(module)));
-        for (module, mechanisms) in modules.chain(custom) {
-            for mechanism in mechanisms {
-                let key = &format!("listener.name.{listener}.{mechanism}.sasl.jaas.config");
-                if texts.contains_key(key) {
-                    continue;
-                }
-                // As in Kafka, the users of all PlainLoginModules are combined.
-                match found.iter_mut().find(|(other, ..)| other == key) {
-                    Some((_, modules, _)) => modules.extend([" ", module]),
-                    None => found.push((key.clone(), module.clone(), section.line)),
-                }
-            }
-        }
+        add_listener_settings(&listener, section, texts, &mut found);
     }
 
     Ok(found)
+}
+
+/// The distinct names, in lower case, of the local, controller and inter-broker listeners.
+fn listener_names(texts: &RawConfigs) -> Vec<String> {
+    let get = |key: &str| texts.get(key).map(String::as_str).unwrap_or_default();
+    let local = get("listeners").split(',').filter_map(|entry| Some(entry.split_once("://")?.0));
+    let controller = get("controller.listener.names").split(',');
+    let all = local.chain(controller).chain([get("inter.broker.listener.name")]);
+
+    let mut seen = BTreeSet::new();
+    let mut names = Vec::new();
+    for name in all.map(|name| name.trim().to_lowercase()) {
+        if !name.is_empty() && seen.insert(name.clone()) {
+            names.push(name);
+        }
+    }
+    names
+}
+
+/// Adds a setting for each mechanism that the modules of `section` support, unless `texts` already has its key.
+fn add_listener_settings(
+    listener: &str,
+    section: &Section,
+    texts: &RawConfigs,
+    found: &mut Vec<JaasSetting>,
+) {
+    // Custom login modules are unsupported and must not be silently ignored. Their mechanism is unknown, so assign
+    // the first custom module to every mechanism; any SASL listener then rejects it.
+    let custom = section.modules.iter().find(|module| supported_mechanisms(module).is_empty());
+    let custom = custom.map(|module| (module, &ALL_MECHANISMS[..]));
+    let modules = section.modules.iter().map(|module| (module, supported_mechanisms(module)));
+    for (module, mechanisms) in modules.chain(custom) {
+        for mechanism in mechanisms {
+            let key = &format!("listener.name.{listener}.{mechanism}.sasl.jaas.config");
+            if texts.contains_key(key) {
+                continue;
+            }
+            // As in Kafka, the users of all PlainLoginModules are combined.
+            match found.iter_mut().find(|(other, ..)| other == key) {
+                Some((_, modules, _)) => modules.extend([" ", module]),
+                None => found.push((key.clone(), module.clone(), section.line)),
+            }
+        }
+    }
 }
 
 const ALL_MECHANISMS: [&str; 5] =
@@ -119,22 +135,18 @@ fn parse_sections(text: &str, java: &SystemProperties) -> Result<Vec<Section>, S
     let mut sections = Vec::new();
     let mut names = BTreeSet::new();
     let mut current: Option<Section> = None;
+    // The text of the section name or login module that is being read.
     let mut pending = String::new();
     let mut line: usize = 1;
     let mut rest = text.trim_start_matches('\u{feff}').chars().peekable();
 
     while let Some(char) = rest.next() {
-        line += usize::from(char == '\n' || (char == '\r' && rest.peek() != Some(&'\n')));
+        let ends_line = char == '\n' || (char == '\r' && rest.peek() != Some(&'\n'));
+        line += usize::from(ends_line);
+
         match (char, &mut current) {
             ('/', _) if rest.next_if_eq(&'*').is_some() => {
-                let mut previous = ' ';
-                for next in rest.by_ref() {
-                    line += usize::from(next == '\n');
-                    if (previous, next) == ('*', '/') {
-                        break;
-                    }
-                    previous = next;
-                }
+                skip_block_comment(&mut rest, &mut line);
                 pending.push(' ');
             }
             // In Java, a single slash starts a line comment.
@@ -146,12 +158,15 @@ fn parse_sections(text: &str, java: &SystemProperties) -> Result<Vec<Section>, S
                         format!("line {line} refers to a system property that is empty or not set: add -DNAME=VALUE to KAFKA_OPTS")
                     })?;
                 }
-                pending.extend([char].into_iter().chain(contents.chars()).chain([char]));
+                pending.push(char);
+                pending.push_str(&contents);
+                pending.push(char);
             }
             ('{', None) => {
                 let text = std::mem::take(&mut pending);
                 let name = text.trim().trim_matches(['"', '\'']).to_owned();
-                if name.contains(' ') && name == text.trim() {
+                let is_quoted = name != text.trim();
+                if name.contains(' ') && !is_quoted {
                     return Err(format!("line {line}: unexpected text before the section's name"));
                 }
                 if !names.insert(name.clone()) {
@@ -182,6 +197,18 @@ fn parse_sections(text: &str, java: &SystemProperties) -> Result<Vec<Section>, S
         }
         None if pending.trim().is_empty() => Ok(sections),
         None => Err(format!("line {line}: text outside a section")),
+    }
+}
+
+/// Skips the rest of a `/* */` comment.
+fn skip_block_comment(rest: &mut Peekable<Chars<'_>>, line: &mut usize) {
+    let mut previous = ' ';
+    for next in rest {
+        *line += usize::from(next == '\n');
+        if (previous, next) == ('*', '/') {
+            break;
+        }
+        previous = next;
     }
 }
 

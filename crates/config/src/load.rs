@@ -408,34 +408,8 @@ impl Loader {
     }
 
     fn warn_about_suspicious_settings(&mut self, config: &BrokerConfig) {
-        let unused = self.settings.iter().filter(|(name, setting)| {
-            security_checks::is_unused(name, &setting.text, &config.security)
-        });
-        let unused: Vec<&str> = unused.map(|(name, _)| name).collect();
-        if !unused.is_empty() {
-            let text = format!(
-                "no effect while {}there is no authorizer: {}",
-                if config.security.listeners.is_empty() {
-                    "listeners are PLAINTEXT and "
-                } else {
-                    ""
-                },
-                unused.join(", ")
-            );
-            self.notices.push(Notice::Doubtful(text));
-        }
-
         let texts = self.settings.texts();
-        for (name, setting) in self.settings.iter() {
-            if !self.derived_keys.iter().any(|derived| derived == name)
-                && let Some(reason) =
-                    security_checks::ineffective_reason(name, &texts, &config.security)
-            {
-                let name = name.to_owned();
-                let origin = setting.origin.clone();
-                self.notices.push(Notice::Inert { name, origin, reason });
-            }
-        }
+        self.warn_about_ineffective_security_settings(config, &texts);
 
         let super_users = config.security.authorizer.iter().flat_map(|it| &it.super_users);
         for user in super_users.filter(|user| user.replace(' ', "").contains(",User:")) {
@@ -445,12 +419,11 @@ impl Loader {
             self.notices.push(Notice::Doubtful(text));
         }
 
-        let selector =
-            self.settings.get("replica.selector.class").map(|setting| setting.text.as_str());
-        let is_built_in = |class: &&str| {
-            security_checks::kafka_class_name(class).is_some() || class.trim().is_empty()
-        };
-        if let Some(class) = selector.filter(|class| !is_built_in(class)) {
+        if let Some(selector) = self.settings.get("replica.selector.class")
+            && !selector.text.trim().is_empty()
+            && security_checks::kafka_class_name(&selector.text).is_none()
+        {
+            let class = &selector.text;
             let text = format!(
                 "replica.selector.class has no effect: Java class {class} cannot be loaded"
             );
@@ -489,6 +462,38 @@ impl Loader {
                      this machine's canonical hostname, which all clients and brokers must be able to resolve",
                     listener.name
                 )));
+            }
+        }
+    }
+
+    fn warn_about_ineffective_security_settings(
+        &mut self,
+        config: &BrokerConfig,
+        texts: &crate::RawConfigs,
+    ) {
+        let unused = self.settings.iter().filter(|(name, setting)| {
+            security_checks::is_unused(name, &setting.text, &config.security)
+        });
+        let unused: Vec<&str> = unused.map(|(name, _)| name).collect();
+        if !unused.is_empty() {
+            let plaintext = if config.security.listeners.is_empty() {
+                "listeners are PLAINTEXT and "
+            } else {
+                ""
+            };
+            let text =
+                format!("no effect while {plaintext}there is no authorizer: {}", unused.join(", "));
+            self.notices.push(Notice::Doubtful(text));
+        }
+
+        for (name, setting) in self.settings.iter() {
+            if !self.derived_keys.iter().any(|derived| derived == name)
+                && let Some(reason) =
+                    security_checks::ineffective_reason(name, texts, &config.security)
+            {
+                let name = name.to_owned();
+                let origin = setting.origin.clone();
+                self.notices.push(Notice::Inert { name, origin, reason });
             }
         }
     }

@@ -100,7 +100,18 @@ pub(crate) fn ineffective_reason(
         ));
     }
 
-    let (layer, uses): (_, fn(SecurityProtocol) -> bool) = match key.name.split('.').next()? {
+    listener_mismatch_reason(name, key.name, texts, config)
+}
+
+/// The reason that the setting `name` misses the listeners that it is meant for. `base_name` is the name without a
+/// listener prefix.
+fn listener_mismatch_reason(
+    name: &str,
+    base_name: &str,
+    texts: &RawConfigs,
+    config: &SecurityConfig,
+) -> Option<String> {
+    let (layer, uses): (_, fn(SecurityProtocol) -> bool) = match base_name.split('.').next()? {
         "ssl" | "ottla" => ("TLS", SecurityProtocol::has_tls),
         "sasl" | "connections" => ("SASL", SecurityProtocol::has_sasl),
         _ => return None,
@@ -117,20 +128,23 @@ pub(crate) fn ineffective_reason(
         });
     }
 
-    let listener_key = |listener: &str| format!("listener.name.{listener}.{name}");
-    let exempt = listeners.iter().find(|(listener, security)| {
-        name == "ssl.client.auth"
-            && security.protocol.has_sasl()
-            && !texts.contains_key(&listener_key(listener))
-    });
-    match exempt {
-        Some((listener, _)) => Some(format!(
-            "as in Kafka (KIP-684), it does not apply to SASL_SSL listeners; to require client certificates \
-             there, set {}",
-            listener_key(listener)
-        )),
-        None => listeners.is_empty().then(|| format!("no listener of this node uses {layer}")),
+    if listeners.is_empty() {
+        return Some(format!("no listener of this node uses {layer}"));
     }
+    if name != "ssl.client.auth" {
+        return None;
+    }
+
+    for (listener, security) in &listeners {
+        let listener_key = format!("listener.name.{listener}.{name}");
+        if security.protocol.has_sasl() && !texts.contains_key(&listener_key) {
+            return Some(format!(
+                "as in Kafka (KIP-684), it does not apply to SASL_SSL listeners; to require client certificates \
+                 there, set {listener_key}"
+            ));
+        }
+    }
+    None
 }
 
 /// Whether the value is non-empty, differs from the default, and does not name a built-in class.

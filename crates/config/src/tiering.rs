@@ -157,6 +157,7 @@ impl TieringConfig {
             followers_skip_copied: r.flag("follower.fetch.last.tiered.offset.enable"),
             ignored: Vec::new(),
         };
+
         if (config.compresses || config.encryption.is_some())
             && config.cache_bytes < 4 * u64::from(config.chunk_bytes)
         {
@@ -165,10 +166,11 @@ impl TieringConfig {
                 "with compression or encryption, it must not exceed a quarter of ottla.tier.cache.bytes",
             );
         }
-        let store = store.finish();
-        let metadata = metadata.finish();
-        config.ignored = [store.0, metadata.0].concat();
-        let problems = [store.1, metadata.1].concat();
+
+        let (store_ignored, store_problems) = store.finish();
+        let (metadata_ignored, metadata_problems) = metadata.finish();
+        config.ignored = [store_ignored, metadata_ignored].concat();
+        let problems = [store_problems, metadata_problems].concat();
         if problems.is_empty() { Ok(Some(config)) } else { Err(problems) }
     }
 }

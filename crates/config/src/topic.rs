@@ -68,22 +68,8 @@ pub fn validate_group_configs(
         if optional && !configs.contains_key(key.name) {
             continue;
         }
-        let Some(value) = number(key.name) else { continue };
-        let Some((kind, rest)) = key.name.split_once('.') else { continue };
-
-        let min = format!("group.{kind}.min.{rest}");
-        let max = match key.name {
-            "streams.num.standby.replicas" => "group.streams.max.standby.replicas".to_owned(),
-            "streams.num.warmup.replicas" => "group.streams.max.warmup.replicas".to_owned(),
-            _ => format!("group.{kind}.max.{rest}"),
-        };
-        if numeric_broker_config(&min, broker).is_some_and(|min| value < min) {
-            let text = format!("{} must be greater than or equal to {min}", key.name);
-            return Err(ConfigError::rule_violation(text));
-        }
-        if numeric_broker_config(&max, broker).is_some_and(|max| max < value) {
-            let text = format!("{} must be less than or equal to {max}", key.name);
-            return Err(ConfigError::rule_violation(text));
+        if let Some(value) = number(key.name) {
+            check_broker_bounds(key.name, value, broker)?;
         }
     }
 
@@ -103,6 +89,28 @@ pub fn validate_group_configs(
         }
     }
 
+    Ok(())
+}
+
+/// Checks a group config against the broker configs that bound it: `KIND.X` must be between `group.KIND.min.X` and
+/// `group.KIND.max.X`.
+fn check_broker_bounds(name: &str, value: i64, broker: &RawConfigs) -> Result<(), ConfigError> {
+    let Some((kind, rest)) = name.split_once('.') else { return Ok(()) };
+    let min_key = format!("group.{kind}.min.{rest}");
+    let max_key = match name {
+        "streams.num.standby.replicas" => "group.streams.max.standby.replicas".to_owned(),
+        "streams.num.warmup.replicas" => "group.streams.max.warmup.replicas".to_owned(),
+        _ => format!("group.{kind}.max.{rest}"),
+    };
+
+    if numeric_broker_config(&min_key, broker).is_some_and(|min| value < min) {
+        let text = format!("{name} must be greater than or equal to {min_key}");
+        return Err(ConfigError::rule_violation(text));
+    }
+    if numeric_broker_config(&max_key, broker).is_some_and(|max| value > max) {
+        let text = format!("{name} must be less than or equal to {max_key}");
+        return Err(ConfigError::rule_violation(text));
+    }
     Ok(())
 }
 

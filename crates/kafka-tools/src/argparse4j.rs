@@ -278,13 +278,16 @@ impl Grammar {
             }
         };
         self.store_value(spec, argument, value, parsed)?;
+        if argument.value != ValueType::Texts {
+            return Ok(rest);
+        }
 
-        let more = rest
-            .iter()
-            .take_while(|arg| argument.value == ValueType::Texts && !is_option(arg))
-            .count();
-        let (more, rest) = rest.split_at(more);
-        more.iter().try_for_each(|value| self.store_value(spec, argument, value, parsed))?;
+        // The option takes all arguments up to the next option.
+        let count = rest.iter().take_while(|arg| !is_option(arg)).count();
+        let (more_values, rest) = rest.split_at(count);
+        for value in more_values {
+            self.store_value(spec, argument, value, parsed)?;
+        }
         Ok(rest)
     }
 

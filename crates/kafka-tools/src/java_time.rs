@@ -78,42 +78,46 @@ pub(crate) fn parse_datetime_ms(text: &str) -> ToolResult<i64> {
 
 /// Parses `PnDTnHnMn.nS` to milliseconds, like `java.time.Duration`.
 pub(crate) fn parse_duration_ms(text: &str) -> ToolResult<i64> {
-    let parsed = || -> Option<i64> {
-        let upper = text.to_uppercase();
-        let (sign, body) = match upper.strip_prefix('-') {
-            Some(body) => (-1.0, body),
-            None => (1.0, upper.strip_prefix('+').unwrap_or(&upper)),
-        };
-        let body =
-            body.strip_prefix('P').filter(|body| !body.is_empty() && !body.ends_with('T'))?;
-        let (days, time) = body.split_once('T').unwrap_or((body, ""));
-
-        let mut millis = 0.0;
-        let mut add_units = |mut rest: &str, units: &[(char, f64)]| -> Option<()> {
-            for (unit, unit_ms) in units {
-                if let Some((number, after)) = rest.split_once(*unit) {
-                    let is_valid = *unit == 'S' || !number.contains('.');
-                    millis +=
-                        number.parse::<f64>().ok().filter(|n| is_valid && n.is_finite())? * unit_ms;
-                    rest = after;
-                }
-            }
-            rest.is_empty().then_some(())
-        };
-
-        add_units(days, &[('D', 86_400_000.0)])?;
-        add_units(time, &[('H', 3_600_000.0), ('M', 60_000.0), ('S', 1000.0)])?;
-        #[expect(
-            clippy::cast_possible_truncation,
-            reason = "the cast saturates, which is fine for huge durations"
-        )]
-        Some((sign * millis) as i64)
-    };
-
-    parsed().ok_or_else(|| EarlyExit::Exception {
+    try_parse_duration_ms(text).ok_or_else(|| EarlyExit::Exception {
         class: "java.time.format.DateTimeParseException".to_owned(),
         message: "Text cannot be parsed to a Duration".to_owned(),
     })
+}
+
+fn try_parse_duration_ms(text: &str) -> Option<i64> {
+    let upper = text.to_uppercase();
+    let (sign, body) = match upper.strip_prefix('-') {
+        Some(body) => (-1.0, body),
+        None => (1.0, upper.strip_prefix('+').unwrap_or(&upper)),
+    };
+    let body = body.strip_prefix('P').filter(|body| !body.is_empty() && !body.ends_with('T'))?;
+    let (days, time) = body.split_once('T').unwrap_or((body, ""));
+
+    let mut millis = 0.0;
+    add_units(&mut millis, days, &[('D', 86_400_000.0)])?;
+    add_units(&mut millis, time, &[('H', 3_600_000.0), ('M', 60_000.0), ('S', 1000.0)])?;
+    #[expect(
+        clippy::cast_possible_truncation,
+        reason = "the cast saturates, which is fine for huge durations"
+    )]
+    Some((sign * millis) as i64)
+}
+
+/// Adds a text such as `1H30M` to `millis`. `units` lists the allowed letters in order, each with its milliseconds.
+/// Returns `None` if the text is invalid.
+fn add_units(millis: &mut f64, mut text: &str, units: &[(char, f64)]) -> Option<()> {
+    for &(unit, unit_ms) in units {
+        let Some((number, rest)) = text.split_once(unit) else { continue };
+        // Only seconds may have a fraction.
+        if unit != 'S' && number.contains('.') {
+            return None;
+        }
+
+        let count = number.parse::<f64>().ok().filter(|count| count.is_finite())?;
+        *millis += count * unit_ms;
+        text = rest;
+    }
+    text.is_empty().then_some(())
 }
 
 #[cfg(test)]

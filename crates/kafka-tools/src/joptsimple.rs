@@ -86,12 +86,13 @@ impl Options {
                     Some(value.ok_or_else(missing)?.to_owned())
                 }
                 ArgumentKind::Optional(_) => {
-                    let next = remaining.as_slice().first().filter(|next| !next.starts_with('-'));
-                    let value = inline.map(str::to_owned).or_else(|| next.cloned());
-                    if inline.is_none() && value.is_some() {
-                        remaining.next();
+                    let next_is_value =
+                        remaining.as_slice().first().is_some_and(|next| !next.starts_with('-'));
+                    match inline {
+                        Some(value) => Some(value.to_owned()),
+                        None if next_is_value => remaining.next().cloned(),
+                        None => None,
                     }
-                    value
                 }
             };
 

@@ -57,56 +57,73 @@ impl JsonFile {
 
 /// Blanks out trailing commas, and collects the line number of each element of the `partitions` or `topics` array.
 fn strip_trailing_commas_and_index_lines(text: &str) -> (Vec<u8>, Vec<usize>) {
-    let mut bytes = text.as_bytes().to_vec();
+    let tokens = structural_bytes(text);
+    (strip_trailing_commas(text, &tokens), element_lines(text, &tokens))
+}
+
+/// A byte outside a string that is not whitespace, or the opening quote of a string.
+struct StructuralByte {
+    byte: u8,
+    position: usize,
+    line: usize,
+}
+
+fn structural_bytes(text: &str) -> Vec<StructuralByte> {
+    let mut found = Vec::new();
     let mut line = 1;
-    let mut depth = 0_usize;
-    let mut quoted = false;
-    let mut escaped = false;
-    let mut comma = None;
-    let mut previous = b' ';
-    let mut is_list = false;
-    let mut lines = Vec::new();
+    let mut in_string = false;
+    let mut is_escaped = false;
 
-    for (at, byte) in text.bytes().enumerate() {
+    for (position, byte) in text.bytes().enumerate() {
         line += usize::from(byte == b'\n');
-        if quoted {
-            quoted = escaped || byte != b'"';
-            escaped = !escaped && byte == b'\\';
-            continue;
+        if is_escaped {
+            is_escaped = false;
+        } else if in_string {
+            is_escaped = byte == b'\\';
+            in_string = byte != b'"';
+        } else if !byte.is_ascii_whitespace() {
+            in_string = byte == b'"';
+            found.push(StructuralByte { byte, position, line });
         }
+    }
+    found
+}
 
-        let is_first_token = matches!(previous, b'{' | b'[' | b',');
-        if is_first_token && depth == 1 && byte == b'"' {
-            let rest = text.get(at..).unwrap_or_default();
-            is_list = rest.starts_with("\"partitions\"") || rest.starts_with("\"topics\"");
-        } else if is_first_token
-            && depth == 2
-            && is_list
-            && byte != b']'
-            && !byte.is_ascii_whitespace()
-        {
+fn strip_trailing_commas(text: &str, tokens: &[StructuralByte]) -> Vec<u8> {
+    let mut bytes = text.as_bytes().to_vec();
+    for (token, next) in tokens.iter().zip(tokens.iter().skip(1)) {
+        let is_trailing_comma = token.byte == b',' && matches!(next.byte, b'}' | b']');
+        if is_trailing_comma && let Some(comma) = bytes.get_mut(token.position) {
+            *comma = b' ';
+        }
+    }
+    bytes
+}
+
+fn element_lines(text: &str, tokens: &[StructuralByte]) -> Vec<usize> {
+    let mut lines = Vec::new();
+    let mut depth = 0_usize;
+    let mut previous = b' ';
+    // Whether the latest top-level key is `partitions` or `topics`.
+    let mut in_list = false;
+
+    for &StructuralByte { byte, position, line } in tokens {
+        let starts_item = matches!(previous, b'{' | b'[' | b',');
+        if starts_item && depth == 1 && byte == b'"' {
+            let rest = text.get(position..).unwrap_or_default();
+            in_list = rest.starts_with("\"partitions\"") || rest.starts_with("\"topics\"");
+        } else if starts_item && depth == 2 && in_list && byte != b']' {
             lines.push(line);
         }
 
         match byte {
-            b'"' => quoted = true,
             b'{' | b'[' => depth += 1,
-            b'}' | b']' => {
-                depth = depth.saturating_sub(1);
-                if let Some(comma) = comma.and_then(|comma: usize| bytes.get_mut(comma)) {
-                    *comma = b' ';
-                }
-            }
+            b'}' | b']' => depth = depth.saturating_sub(1),
             _ => {}
         }
-
-        if !byte.is_ascii_whitespace() {
-            comma = (byte == b',').then_some(at);
-            previous = byte;
-        }
+        previous = byte;
     }
-
-    (bytes, lines)
+    lines
 }
 
 /// The `JsonMappingException` that Kafka throws for an invalid value.

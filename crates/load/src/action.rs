@@ -152,27 +152,10 @@ impl Worker {
                 runner.meter.lock().record_latency(Metric::Admin, runner.now(), iteration.due, 1);
             }
             WorkerKind::Member(reader, None) => {
-                let reader = reader.get_or_insert_with(join);
-                while !take_surplus(runner) && !reader.is_done().await? {
-                    let count = reader.poll().await?.len() as u64;
-                    runner.surplus.fetch_add(count, Relaxed);
-                    if count > 0 && runner.is_ending() {
-                        break;
-                    }
-                }
+                consume_iteration(reader.get_or_insert_with(join), runner).await?;
             }
             WorkerKind::Member(slot, Some(stay)) => {
-                let reader = slot.get_or_insert_with(join);
-                while !reader.has_joined() {
-                    reader.poll().await?;
-                }
-
-                let joined = runner.now();
-                runner.meter.lock().record_latency(Metric::Join, joined, iteration.due, 1);
-                while runner.now() < joined + *stay && !runner.is_ending() {
-                    reader.poll().await?;
-                }
-
+                join_and_stay(slot.get_or_insert_with(join), runner, iteration, *stay).await?;
                 if let Some(reader) = slot.take() {
                     reader.leave().await?;
                 }
@@ -180,6 +163,40 @@ impl Worker {
         }
         Ok(())
     }
+}
+
+/// Polls until the scenario's VUs together have consumed one iteration's worth of records, or the reader is done.
+async fn consume_iteration(
+    reader: &mut Reader,
+    runner: &ScenarioRunner,
+) -> Result<(), ClientError> {
+    while !take_surplus(runner) && !reader.is_done().await? {
+        let count = reader.poll().await?.len() as u64;
+        runner.surplus.fetch_add(count, Relaxed);
+        if count > 0 && runner.is_ending() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Polls until the reader has joined its group, records how long that took, and keeps polling for `stay`.
+async fn join_and_stay(
+    reader: &mut Reader,
+    runner: &ScenarioRunner,
+    iteration: Iteration,
+    stay: Duration,
+) -> Result<(), ClientError> {
+    while !reader.has_joined() {
+        reader.poll().await?;
+    }
+
+    let joined = runner.now();
+    runner.meter.lock().record_latency(Metric::Join, joined, iteration.due, 1);
+    while runner.now() < joined + stay && !runner.is_ending() {
+        reader.poll().await?;
+    }
+    Ok(())
 }
 
 /// Counts one iteration's worth of the consumed records, if there are enough.

@@ -112,7 +112,9 @@ impl RecordGenerator {
         key.clear();
         value.clear();
         // Writing to a Vec cannot fail.
-        let _ = keys.map(|keys| write!(key, "{}", keys.key(number)));
+        if let Some(keys) = keys {
+            let _ = write!(key, "{}", keys.key(number));
+        }
 
         let value = match values {
             ValueSource::Fixed(all) => all.get(random.usize(..all.len())).unwrap_or(value),
@@ -123,23 +125,9 @@ impl RecordGenerator {
                 value
             }
             ValueSource::Template(pieces) => {
-                let _ = pieces.iter().try_for_each(|piece| match piece {
-                    TemplatePart::Text(text) => value.write_all(text.as_bytes()),
-                    TemplatePart::Number => write!(value, "{number}"),
-                    TemplatePart::Key => value.write_all(key),
-                    TemplatePart::Time => write!(value, "{millis}"),
-                    TemplatePart::Integer(low, high) => {
-                        write!(value, "{}", random.i64(*low..=*high))
-                    }
-                    TemplatePart::Letters(count) => {
-                        (0..*count).try_for_each(|_| value.write_all(&[random.u8(b'a'..=b'z')]))
-                    }
-                    TemplatePart::Uuid => {
-                        let [a, b, c, d, e] =
-                            [32, 16, 12, 14, 48].map(|bits| random.u64(..1 << bits));
-                        write!(value, "{a:08x}-{b:04x}-4{c:03x}-{:04x}-{e:012x}", 0x8000 | d)
-                    }
-                });
+                let _ = pieces
+                    .iter()
+                    .try_for_each(|piece| piece.write(number, millis, key, random, value));
                 value
             }
         };
@@ -183,6 +171,34 @@ impl KeySpace {
                     break (rank as u64).min(self.count) - 1;
                 }
             },
+        }
+    }
+}
+
+impl TemplatePart {
+    /// Appends this part to the `value` of the record with this sequence number, time and key.
+    fn write(
+        &self,
+        number: u64,
+        millis: i64,
+        key: &[u8],
+        random: &mut Rng,
+        value: &mut Vec<u8>,
+    ) -> std::io::Result<()> {
+        match self {
+            Self::Text(text) => value.write_all(text.as_bytes()),
+            Self::Number => write!(value, "{number}"),
+            Self::Key => value.write_all(key),
+            Self::Time => write!(value, "{millis}"),
+            Self::Integer(low, high) => write!(value, "{}", random.i64(*low..=*high)),
+            Self::Letters(count) => {
+                (0..*count).try_for_each(|_| value.write_all(&[random.u8(b'a'..=b'z')]))
+            }
+            Self::Uuid => {
+                // A version 4 UUID: 122 random bits around the fixed version and variant bits.
+                let [a, b, c, d, e] = [32, 16, 12, 14, 48].map(|bits| random.u64(..1 << bits));
+                write!(value, "{a:08x}-{b:04x}-4{c:03x}-{:04x}-{e:012x}", 0x8000 | d)
+            }
         }
     }
 }

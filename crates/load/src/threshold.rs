@@ -174,6 +174,7 @@ fn can_report_tag(scenario: &Scenario, metric: Metric, tag: &str, value: &str) -
 
 impl Condition {
     pub(crate) fn parse(text: &str, kind: MetricKind) -> Result<Self, String> {
+        // An operator precedes those that it contains, since they are tried in this order.
         const OPERATORS: [(&str, &[Ordering]); 7] = [
             ("<=", &[Less, Equal]),
             (">=", &[Greater, Equal]),

@@ -97,6 +97,17 @@ struct Bean<'a> {
     labels: &'a [(String, String)],
 }
 
+/// An MBean with the rule results of the current scrape.
+struct EvaluatedBean<'a> {
+    series: &'a Series,
+    /// The cache key. Its first `text_length` bytes are the MBean's [`Bean::text`].
+    key: String,
+    text_length: usize,
+    attributes: Vec<(&'static str, AttributeValue)>,
+    /// One result per attribute.
+    results: Vec<CachedResult>,
+}
+
 struct SampleLine<'a> {
     bean: Bean<'a>,
     attribute: &'a str,
@@ -159,29 +170,20 @@ impl MetricsRules {
         let mut cache = self.cache.lock();
         let mut beans = Vec::with_capacity(mbean_series.len());
         for series in mbean_series {
-            let (key, length) = cache_key(series);
-            let attributes = series.attributes();
-            let (key, mut outcomes) = cache.remove_entry(&key).unwrap_or((key, Vec::new()));
-            let bean = Bean::new(series, &key[..length], &extra_labels);
-            if !bean.labels.is_empty() {
-                // The extra labels come from attribute values, so cached results may be stale.
-                outcomes.clear();
-            }
-            self.refresh_results(&bean, &attributes, &mut outcomes);
-            beans.push((series, length, attributes, key, outcomes));
+            beans.push(self.evaluate_bean(series, &extra_labels, &mut cache));
         }
 
         let mut families: BTreeMap<&str, Vec<SampleLine<'_>>> = BTreeMap::new();
-        for (series, length, attributes, key, outcomes) in &beans {
-            for ((attribute, value), outcome) in attributes.iter().zip(outcomes) {
-                let Some(sample) = &outcome.sample else { continue };
+        for EvaluatedBean { series, key, text_length, attributes, results } in &beans {
+            for ((attribute, value), result) in attributes.iter().zip(results) {
+                let Some(sample) = &result.sample else { continue };
                 let value = match (sample.value, value) {
                     (Some(value), _) => value * sample.factor,
                     (None, AttributeValue::Float(value)) => *value * sample.factor,
                     (None, AttributeValue::Integer(value)) => *value as f64 * sample.factor,
                     (None, AttributeValue::Text(_)) => continue,
                 };
-                let bean = Bean::new(series, &key[..*length], &extra_labels);
+                let bean = Bean::new(series, &key[..*text_length], &extra_labels);
                 let line =
                     SampleLine { bean, attribute, doc: series.definition.doc, sample, value };
                 families.entry(&sample.name).or_default().push(line);
@@ -206,9 +208,31 @@ impl MetricsRules {
         let mut text = prometheus::write_all_series(text, other_series);
 
         // Evict the cached results of series that no longer exist.
-        *cache = beans.into_iter().map(|(_, _, _, key, outcomes)| (key, outcomes)).collect();
+        *cache = beans.into_iter().map(|bean| (bean.key, bean.results)).collect();
         text.write_eof();
         text.take()
+    }
+
+    /// Applies the rules to an MBean's attributes. Takes the results of the previous scrape out of `cache`, and reuses
+    /// those that are still valid.
+    fn evaluate_bean<'a>(
+        &self,
+        series: &'a Series,
+        extra_labels: &ExtraLabels,
+        cache: &mut HashMap<String, Vec<CachedResult>>,
+    ) -> EvaluatedBean<'a> {
+        let (key, text_length) = cache_key(series);
+        let attributes = series.attributes();
+        let (key, mut results) = cache.remove_entry(&key).unwrap_or((key, Vec::new()));
+
+        let bean = Bean::new(series, &key[..text_length], extra_labels);
+        if !bean.labels.is_empty() {
+            // The extra labels come from attribute values, so cached results may be stale.
+            results.clear();
+        }
+        self.refresh_results(&bean, &attributes, &mut results);
+
+        EvaluatedBean { series, key, text_length, attributes, results }
     }
 
     /// Applies the rules to the customizers' extra metrics, once per MBean.

@@ -65,30 +65,21 @@ pub(crate) fn open(
 /// Uses the first source that is set: the broker's config, keys in the environment, a web identity, the profile, the
 /// container, the instance.
 fn with_credentials(
-    mut builder: AmazonS3Builder,
+    builder: AmazonS3Builder,
     config: &S3Config,
     environment: Environment<'_>,
 ) -> Result<AmazonS3Builder, String> {
-    let with_file = |builder: AmazonS3Builder, file: CredentialsFile| {
-        Ok(builder.with_credentials(Arc::new(ReloadedCredentials::open(move || file.read())?)))
-    };
-    if config.keys.is_none()
-        && let Some(path) = &config.credentials_file
-    {
+    if let Some(keys) = &config.keys {
+        let token = keys.token.as_ref().map(|token| token.expose());
+        return Ok(with_keys(builder, keys.id.expose(), keys.secret.expose(), token));
+    }
+    if let Some(path) = &config.credentials_file {
         return with_file(builder, CredentialsFile::Properties(path.clone()));
     }
 
-    let keys = match &config.keys {
-        Some(keys) => [Some(&keys.id), Some(&keys.secret), keys.token.as_ref()]
-            .map(|secret| Some(secret?.expose().to_owned())),
-        None => {
-            ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"].map(environment)
-        }
-    };
-    match keys {
+    match ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"].map(environment) {
         [Some(id), Some(secret), token] => {
-            let builder = builder.with_access_key_id(id).with_secret_access_key(secret);
-            return Ok(token.into_iter().fold(builder, AmazonS3Builder::with_token));
+            return Ok(with_keys(builder, &id, &secret, token.as_deref()));
         }
         [None, None, _] => {}
         _ => {
@@ -111,9 +102,37 @@ fn with_credentials(
         }
     }
 
+    with_temporary_credentials(builder, has_web_identity, environment)
+}
+
+fn with_file(builder: AmazonS3Builder, file: CredentialsFile) -> Result<AmazonS3Builder, String> {
+    let credentials = ReloadedCredentials::open(move || file.read())?;
+    Ok(builder.with_credentials(Arc::new(credentials)))
+}
+
+fn with_keys(
+    builder: AmazonS3Builder,
+    id: &str,
+    secret: &str,
+    token: Option<&str>,
+) -> AmazonS3Builder {
+    let builder = builder.with_access_key_id(id).with_secret_access_key(secret);
+    match token {
+        Some(token) => builder.with_token(token),
+        None => builder,
+    }
+}
+
+/// Lets the library obtain credentials from a web identity, the container or the instance.
+fn with_temporary_credentials(
+    mut builder: AmazonS3Builder,
+    has_web_identity: bool,
+    environment: Environment<'_>,
+) -> Result<AmazonS3Builder, String> {
+    let is_set = |name: &str| environment(name).is_some();
     let has_container = is_set("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI")
-        || is_set("AWS_CONTAINER_CREDENTIALS_FULL_URI")
-            && is_set("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE");
+        || (is_set("AWS_CONTAINER_CREDENTIALS_FULL_URI")
+            && is_set("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"));
     // The library ignores this variable.
     let is_instance_disabled =
         environment("AWS_EC2_METADATA_DISABLED").is_some_and(|it| it.eq_ignore_ascii_case("true"));

@@ -131,6 +131,7 @@ impl Snapshot {
             }
         }
 
+        // A group with members also gets an entry, without an offset, for the other partitions of its topics.
         for (group, members) in telemetry.coordinators.groups.member_counts() {
             if members > 0
                 && let Some(offsets) = snapshot.committed.get_mut(&group)
@@ -143,27 +144,23 @@ impl Snapshot {
             }
         }
 
+        // Read each high watermark from the local replica, or note which leader to request it from.
         let partitions = snapshot.committed.values().flat_map(BTreeMap::keys).cloned();
         for (topic, index) in BTreeSet::from_iter(partitions) {
             let Some(state) = image.partition(&topic, index) else { continue };
 
-            // The high watermark of a replica outside the ISR may be far behind.
             let name = TopicName::parse(&topic).ok().map(|name| TopicPartition::new(name, index));
-            let is_in_sync = state.leader.is_some() && state.isr.contains(&telemetry.node.id());
             let replica = name.and_then(|name| telemetry.replicas.partitions.get(&name));
+            // The high watermark of a replica outside the ISR may be far behind.
+            let is_in_sync = state.leader.is_some() && state.isr.contains(&telemetry.node.id());
 
             match (replica, state.leader) {
                 (Some(replica), _) if is_in_sync => {
                     snapshot.ends.insert((topic, index), replica.high_watermark());
                 }
                 (_, Some(leader)) => {
-                    snapshot
-                        .remote
-                        .entry(leader)
-                        .or_default()
-                        .entry(topic)
-                        .or_default()
-                        .insert(index);
+                    let topics = snapshot.remote.entry(leader).or_default();
+                    topics.entry(topic).or_default().insert(index);
                 }
                 (_, None) => {}
             }

@@ -114,32 +114,12 @@ impl Loader {
             return self.notices.push(Notice::Inert { name, origin, reason });
         }
 
-        let nearest = suggest::nearest(name, table::broker_keys().map(|key| key.name));
-        // The key may be an environment variable name pasted into the file.
-        let pasted =
-            || env::key_of(name).and_then(|key| table::broker_key(&key)).map(|key| key.name);
-        // The key may also be a known key without its last word, such as `authorizer.class`.
-        let truncated = || {
-            let is_stem = |stem: &str| stem == name && stem.contains('.');
-            let mut keys = table::broker_keys().map(|key| key.name);
-            keys.find(|key| key.rsplit_once('.').is_some_and(|(stem, _)| is_stem(stem)))
-        };
-        let nearest = nearest
-            .or_else(pasted)
-            .or_else(truncated)
-            .or_else(|| security_checks::intended_listener_key(name))
-            .or_else(|| Some(table::broker_key(table::listener_base(name)?)?.name));
-
-        // Suggest `authorizer.class.name` for a value that is an authorizer class, unless the setting looks like
-        // another program's, as in `kafka.rest.extension=com.acme.RestAuthorizer`.
-        let names_authorizer = is_authorizer_class(&setting.text)
-            && (name.contains("authori") || setting.text.contains("kafka."));
-        let nearest = if names_authorizer { Some("authorizer.class.name") } else { nearest };
-
+        let nearest = intended_key(name, setting);
         let is_strict_error = strict && !matches!(origin, Origin::Env { .. });
-        if is_strict_error
-            || nearest.is_some_and(|intended| self.is_fatal_misspelling(name, intended, setting))
-        {
+        let is_error = is_strict_error
+            || nearest.is_some_and(|intended| self.is_fatal_misspelling(name, intended, setting));
+
+        if is_error {
             let hint = nearest.map(|key| format!("; did you mean {key}?")).unwrap_or_default();
             let error = ConfigError::rule_violation(format!("unknown key {name}{hint}"));
             let problem = Problem { origin: Some(origin.clone()), error };
@@ -217,4 +197,38 @@ fn critical_key_alternatives(name: &str) -> Option<&'static [&'static str]> {
 
 fn is_authorizer_class(text: &str) -> bool {
     text.contains('.') && text.trim().trim_end_matches(['"', '\'']).ends_with("Authorizer")
+}
+
+/// The known key that the unknown key `name` was probably meant to be.
+fn intended_key(name: &str, setting: &Setting) -> Option<&'static str> {
+    // Suggest `authorizer.class.name` for a value that is an authorizer class, unless the setting looks like another
+    // program's, as in `kafka.rest.extension=com.acme.RestAuthorizer`.
+    if is_authorizer_class(&setting.text)
+        && (name.contains("authori") || setting.text.contains("kafka."))
+    {
+        return Some("authorizer.class.name");
+    }
+
+    let known_names = || table::broker_keys().map(|key| key.name);
+    if let Some(nearest) = suggest::nearest(name, known_names()) {
+        return Some(nearest);
+    }
+
+    // The key may be an environment variable name pasted into the file.
+    if let Some(key) = env::key_of(name).and_then(|key| table::broker_key(&key)) {
+        return Some(key.name);
+    }
+
+    // The key may also be a known key without its last word, such as `authorizer.class`.
+    let extends_name = |key: &&str| key.rsplit_once('.').is_some_and(|(stem, _)| stem == name);
+    if name.contains('.')
+        && let Some(key) = known_names().find(extends_name)
+    {
+        return Some(key);
+    }
+
+    if let Some(key) = security_checks::intended_listener_key(name) {
+        return Some(key);
+    }
+    table::broker_key(table::listener_base(name)?).map(|key| key.name)
 }

@@ -30,12 +30,15 @@ pub struct AzureConfig {
 }
 
 pub(super) fn read(r: &Reader<'_>, keys: &mut PluginKeys<'_>, container: String) -> BucketConfig {
-    let [account, key, token] = ["account.name", "account.key", "sas.token"]
-        .map(|name| keys.text(&format!("storage.azure.{name}")));
-    let mut settings = [account, keys.endpoint("storage.azure.endpoint.url"), key, token];
+    let mut settings = AccountSettings {
+        account: keys.text("storage.azure.account.name"),
+        key: keys.text("storage.azure.account.key"),
+        token: keys.text("storage.azure.sas.token"),
+        endpoint: keys.endpoint("storage.azure.endpoint.url"),
+    };
 
     if let Some(text) = keys.text(CONNECTION_STRING) {
-        if settings.iter().any(Option::is_some) {
+        if !settings.is_empty() {
             keys.violate(
                 CONNECTION_STRING,
                 "must not be combined with an account name, key, token or endpoint",
@@ -44,14 +47,14 @@ pub(super) fn read(r: &Reader<'_>, keys: &mut PluginKeys<'_>, container: String)
         settings = parse_connection_string(&text);
     }
 
-    if matches!(settings, [None, None, ..] | [None, _, Some(_), _]) {
+    let AccountSettings { account, mut endpoint, key, token } = settings;
+    if account.is_none() && (endpoint.is_none() || key.is_some()) {
         keys.violate(
             "storage.azure.account.name",
             "must be set, or be the AccountName of the connection string",
         );
     }
 
-    let [account, mut endpoint, key, token] = settings;
     if endpoint.as_ref().is_some_and(|url| url.contains(['@', '?'])) {
         keys.violate(CONNECTION_STRING, "must not have credentials in its BlobEndpoint");
     }
@@ -75,8 +78,24 @@ pub(super) fn read(r: &Reader<'_>, keys: &mut PluginKeys<'_>, container: String)
     }))
 }
 
-/// Returns the account, the endpoint, the key and the token.
-fn parse_connection_string(text: &str) -> [Option<String>; 4] {
+/// The settings that come either from separate keys or from a connection string.
+struct AccountSettings {
+    account: Option<String>,
+    endpoint: Option<String>,
+    key: Option<String>,
+    token: Option<String>,
+}
+
+impl AccountSettings {
+    fn is_empty(&self) -> bool {
+        self.account.is_none()
+            && self.endpoint.is_none()
+            && self.key.is_none()
+            && self.token.is_none()
+    }
+}
+
+fn parse_connection_string(text: &str) -> AccountSettings {
     let field = |name: &str| {
         let mut fields = text.split(';').filter_map(|field| field.split_once('='));
         fields
@@ -87,10 +106,10 @@ fn parse_connection_string(text: &str) -> [Option<String>; 4] {
         let protocol = field("DefaultEndpointsProtocol").unwrap_or_else(|| "https".to_owned());
         Some(format!("{protocol}://{}.blob.{}", field("AccountName")?, field("EndpointSuffix")?))
     };
-    [
-        field("AccountName"),
-        field("BlobEndpoint").or_else(standard),
-        field("AccountKey"),
-        field("SharedAccessSignature"),
-    ]
+    AccountSettings {
+        account: field("AccountName"),
+        endpoint: field("BlobEndpoint").or_else(standard),
+        key: field("AccountKey"),
+        token: field("SharedAccessSignature"),
+    }
 }

@@ -108,6 +108,7 @@ pub(crate) fn validate_tiered_topic(
     broker: &RawConfigs,
 ) -> Result<(), ConfigError> {
     if let Some(sources) = texts.get(TopicTieringConfig::SOURCE) {
+        // A topic id is 22 characters of base64.
         let has_topic_id = |source: &str| {
             source
                 .get(source.len().saturating_sub(22)..)
@@ -135,38 +136,42 @@ pub(crate) fn validate_tiered_topic(
         ));
     }
 
-    for unit in ["bytes", "ms"] {
-        let Limits { total, local, lag } = Limits::read(texts, unit);
-        let total_key = format!("retention.{unit}");
-        let local_key = format!("local.retention.{unit}");
-        let invalid = |name: &str, value: i64, reason| {
-            Err(ConfigError::invalid_value(name, &value.to_string(), reason))
-        };
+    validate_limits(texts, "bytes")?;
+    validate_limits(texts, "ms")
+}
 
-        if total >= 0 && local == -1 {
-            return invalid(
-                &local_key,
-                local,
-                format!("Value must not be -1 as {total_key} value is set as {total}."),
-            );
-        }
-        if total >= 0 && total < local {
-            return invalid(
-                &local_key,
-                local,
-                format!("Value must not be more than {total_key} property value: {total}"),
-            );
-        }
-        if local >= 0 && local < lag {
-            let reason = format!("Value must not exceed {local_key} (effective value: {local})");
-            return invalid(&format!("remote.copy.lag.{unit}"), lag, reason);
-        }
-        if local != total && is_true(texts, COPY_DISABLE) {
-            return Err(ConfigError::rule_violation(format!(
-                "When `{COPY_DISABLE}` is set to true, the `{local_key}` and `{total_key}` must be set to the \
-                 identical value because there will be no more logs copied to the remote storage."
-            )));
-        }
+/// Checks that the total retention, the local retention and the copy lag in `unit` are consistent.
+fn validate_limits(texts: &RawConfigs, unit: &str) -> Result<(), ConfigError> {
+    let Limits { total, local, lag } = Limits::read(texts, unit);
+    let total_key = format!("retention.{unit}");
+    let local_key = format!("local.retention.{unit}");
+    let invalid = |name: &str, value: i64, reason| {
+        Err(ConfigError::invalid_value(name, &value.to_string(), reason))
+    };
+
+    if total >= 0 && local == -1 {
+        return invalid(
+            &local_key,
+            local,
+            format!("Value must not be -1 as {total_key} value is set as {total}."),
+        );
+    }
+    if total >= 0 && total < local {
+        return invalid(
+            &local_key,
+            local,
+            format!("Value must not be more than {total_key} property value: {total}"),
+        );
+    }
+    if local >= 0 && local < lag {
+        let reason = format!("Value must not exceed {local_key} (effective value: {local})");
+        return invalid(&format!("remote.copy.lag.{unit}"), lag, reason);
+    }
+    if local != total && is_true(texts, COPY_DISABLE) {
+        return Err(ConfigError::rule_violation(format!(
+            "When `{COPY_DISABLE}` is set to true, the `{local_key}` and `{total_key}` must be set to the \
+             identical value because there will be no more logs copied to the remote storage."
+        )));
     }
 
     Ok(())

@@ -510,7 +510,7 @@ async fn consume(settings: &ConsumerSettings, count: &mut u64) -> ToolResult<()>
     };
 
     let mut result = Ok(());
-    let mut in_time = true;
+    let mut close_timeout = CLOSE_TIMEOUT;
     let mut outage = Outage::default();
     let mut unread = Vec::new();
     while settings.max_messages.is_none_or(|max| *count < max) {
@@ -523,7 +523,7 @@ async fn consume(settings: &ConsumerSettings, count: &mut u64) -> ToolResult<()>
             }
             polled = consumer.poll(POLL_TIMEOUT, &mut outage) => polled,
             () = sleep_until_deadline(deadline) => {
-                in_time = false;
+                close_timeout = SHORT_CLOSE_TIMEOUT;
                 break;
             }
         };
@@ -553,8 +553,7 @@ async fn consume(settings: &ConsumerSettings, count: &mut u64) -> ToolResult<()>
         }
     }
 
-    let limit = if in_time { CLOSE_TIMEOUT } else { SHORT_CLOSE_TIMEOUT };
-    match tokio::time::timeout(limit, consumer.close(&unread)).await {
+    match tokio::time::timeout(close_timeout, consumer.close(&unread)).await {
         Ok(closed) => closed?,
         Err(_) => print_error(
             "WARN offsets may not have been committed: timed out waiting for the group coordinator",

@@ -115,33 +115,7 @@ struct ProducerSettings {
 impl ProducerSettings {
     fn new(options: &Options) -> ToolResult<Self> {
         options.require(&["topic"]).map_err(EarlyExit::Usage)?;
-        let pairs = [
-            ("command-config", "producer.config"),
-            ("command-property", "producer-property"),
-            ("reader-property", "property"),
-        ];
-        if let Some((new, old)) =
-            pairs.iter().find(|(new, old)| options.has(new) && options.has(old))
-        {
-            return Err(EarlyExit::Usage(format!(
-                "Options --{new} and --{old} cannot be specified together."
-            )));
-        }
-
-        for (new, old) in [pairs[1], pairs[0], pairs[2]] {
-            if options.has(old) {
-                print_line(&format!(
-                    "Warning: --{old} is deprecated and will be removed in a future version. Use \
-                     --{new} instead."
-                ));
-            }
-        }
-        if options.has("max-partition-memory-bytes") {
-            print_line(
-                "Warning: --max-partition-memory-bytes is deprecated and will be removed in Apache \
-                 Kafka 5.0. Use --batch-size instead.",
-            );
-        }
+        check_deprecated_options(options)?;
 
         let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
         validate_bootstrap(bootstrap).map_err(EarlyExit::Usage)?;
@@ -438,3 +412,35 @@ impl DeliveryStats {
 const MAX_ACK_WAIT: Duration = Duration::from_secs(3600);
 
 const LINE_READER: &str = "org.apache.kafka.tools.LineMessageReader";
+
+/// Rejects an option together with its deprecated name, and warns about deprecated options.
+fn check_deprecated_options(options: &Options) -> ToolResult<()> {
+    let config = ("command-config", "producer.config");
+    let property = ("command-property", "producer-property");
+    let reader_property = ("reader-property", "property");
+
+    for (new, old) in [config, property, reader_property] {
+        if options.has(new) && options.has(old) {
+            return Err(EarlyExit::Usage(format!(
+                "Options --{new} and --{old} cannot be specified together."
+            )));
+        }
+    }
+
+    for (new, old) in [property, config, reader_property] {
+        if options.has(old) {
+            print_line(&format!(
+                "Warning: --{old} is deprecated and will be removed in a future version. Use \
+                 --{new} instead."
+            ));
+        }
+    }
+    if options.has("max-partition-memory-bytes") {
+        print_line(
+            "Warning: --max-partition-memory-bytes is deprecated and will be removed in Apache \
+             Kafka 5.0. Use --batch-size instead.",
+        );
+    }
+
+    Ok(())
+}

@@ -329,27 +329,9 @@ async fn list(admin: &Admin, options: &Options) -> ToolResult<()> {
         return Ok(());
     }
 
-    let items = |text: &str| -> Vec<String> {
-        text.split(',').map(|entry| entry.trim().to_lowercase()).collect()
-    };
-    let parse_filter = |name: &str, valid: &[&str], filter_name: &str| -> ToolResult<Vec<String>> {
-        let Some(text) = options.value(name)?.filter(|text| !text.is_empty()) else {
-            return Ok(Vec::new());
-        };
-        let found = items(text);
-        let lowercase: Vec<String> = valid.iter().map(|item| item.to_lowercase()).collect();
-        if found.iter().all(|item| lowercase.contains(item)) {
-            return Ok(found);
-        }
-        let list = valid.join(", ");
-        let kinds = if filter_name == "state" { "states" } else { "types" };
-        let filter_name = if filter_name == "state" { "state" } else { "types" };
-        Err(EarlyExit::illegal_argument(format!(
-            "Invalid {filter_name} list '{text}'. Valid {kinds} are: {list}"
-        )))
-    };
-    let type_filter = parse_filter("type", &["Classic", "Consumer"], "types")?;
-    let state_filter = parse_filter("state", &STATES, "state")?;
+    let types = ["Classic", "Consumer"];
+    let type_filter = parse_list_filter(options.value("type")?, &types, "types", "types")?;
+    let state_filter = parse_list_filter(options.value("state")?, &STATES, "state", "states")?;
 
     let mut groups = consumer_groups(admin).await.map_err(EarlyExit::execution_exception)?;
     let matches_filter =
@@ -375,6 +357,30 @@ async fn list(admin: &Admin, options: &Options) -> ToolResult<()> {
         row(&group.id, &capitalized(&group.kind), &group.state);
     }
     Ok(())
+}
+
+/// Parses the comma-separated value of `--type` or `--state` into lower case. The result is empty if there is no value.
+/// The error message calls the list `list_name` and its items `plural`.
+fn parse_list_filter(
+    text: Option<&str>,
+    valid: &[&str],
+    list_name: &str,
+    plural: &str,
+) -> ToolResult<Vec<String>> {
+    let Some(text) = text.filter(|text| !text.is_empty()) else {
+        return Ok(Vec::new());
+    };
+
+    let items: Vec<String> = text.split(',').map(|item| item.trim().to_lowercase()).collect();
+    let lowercase: Vec<String> = valid.iter().map(|item| item.to_lowercase()).collect();
+    if items.iter().all(|item| lowercase.contains(item)) {
+        return Ok(items);
+    }
+
+    let list = valid.join(", ");
+    Err(EarlyExit::illegal_argument(format!(
+        "Invalid {list_name} list '{text}'. Valid {plural} are: {list}"
+    )))
 }
 
 const STATES: [&str; 7] = [

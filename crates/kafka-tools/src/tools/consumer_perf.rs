@@ -116,9 +116,12 @@ pub(crate) async fn run(arguments: &[String]) -> ToolResult<()> {
             polled => polled?,
         };
 
-        let before = std::mem::replace(&mut totals.time, now());
+        let poll_start = totals.time;
+        totals.time = now();
         if records.is_empty() {
-            totals.rebalance_ms += if was_unassigned { totals.time - before } else { 0 };
+            if was_unassigned {
+                totals.rebalance_ms += totals.time - poll_start;
+            }
             continue;
         }
 
@@ -130,7 +133,7 @@ pub(crate) async fn run(arguments: &[String]) -> ToolResult<()> {
             .map(|bytes| bytes.len())
             .sum::<usize>();
 
-        if is_detailed && interval <= totals.time - reported.time {
+        if is_detailed && totals.time - reported.time >= interval {
             print_line(&format!(
                 "{}, 0, {}",
                 format_local(totals.time, &format),

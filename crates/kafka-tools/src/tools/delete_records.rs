@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_client::Admin;
 use ottla_types::{Offset, PartitionIndex};
 use serde_json::Value;
 
@@ -64,33 +65,21 @@ async fn delete(arguments: &[String]) -> ToolResult<()> {
     let mut results = Vec::new();
     let mut failed_topics = BTreeSet::new();
     for (topic, offsets) in requested {
-        let indexes: Vec<_> = offsets.keys().copied().collect();
-        let line = |index: PartitionIndex, result: Result<Offset, EarlyExit>| match result {
-            Ok(offset) => format!("partition: {topic}-{index}\tlow_watermark: {offset}"),
-            Err(exit) => {
-                let full = exit.catch(|_, full| EarlyExit::fail_with_stderr(full)).into_message();
-                format!("partition: {topic}-{index}\terror: {full}")
-            }
-        };
-
-        let mut outcomes = BTreeMap::new();
-        for index in indexes {
-            // Send one request per partition, so that a missing partition does not affect the others.
-            let request = BTreeMap::from([(index, offsets.get(&index).copied().flatten())]);
-            let outcome = match admin.delete_records(&topic, &request).await {
-                Ok(mut outcome) => {
-                    outcome.remove(&index).map(|result| result.map_err(EarlyExit::from))
+        // Send one request per partition, so that a missing partition does not affect the others.
+        for (index, offset) in offsets {
+            let line = match delete_in_partition(&admin, &topic, index, offset).await {
+                Ok(Some(low_watermark)) => {
+                    format!("partition: {topic}-{index}\tlow_watermark: {low_watermark}")
                 }
-                Err(error) => Some(Err(EarlyExit::from(error))),
+                Ok(None) => continue,
+                Err(exit) => {
+                    failed_topics.insert(topic.clone());
+                    let full =
+                        exit.catch(|_, full| EarlyExit::fail_with_stderr(full)).into_message();
+                    format!("partition: {topic}-{index}\terror: {full}")
+                }
             };
-            if matches!(outcome, Some(Err(_))) {
-                failed_topics.insert(topic.clone());
-            }
-            outcomes.extend(outcome.map(|outcome| (index, outcome)));
-        }
-
-        for (index, outcome) in outcomes {
-            results.push((topic.clone(), index, line(index, outcome)));
+            results.push((topic.clone(), index, line));
         }
     }
 
@@ -99,6 +88,18 @@ async fn delete(arguments: &[String]) -> ToolResult<()> {
     results.iter().for_each(|(_, _, line)| print_line(line));
     hint_missing_topics(admin.client(), failed_topics.iter().map(String::as_str)).await;
     Ok(())
+}
+
+/// Returns the new low watermark, or `None` if the response omits the partition.
+async fn delete_in_partition(
+    admin: &Admin,
+    topic: &str,
+    index: PartitionIndex,
+    offset: Option<Offset>,
+) -> ToolResult<Option<Offset>> {
+    let request = BTreeMap::from([(index, offset)]);
+    let mut outcomes = admin.delete_records(topic, &request).await?;
+    Ok(outcomes.remove(&index).transpose()?)
 }
 
 fn exception(message: impl Into<String>) -> EarlyExit {

@@ -160,10 +160,10 @@ fn dump_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> ToolRe
         }
 
         let offset = base + i64::from(relative_offset);
-        let at = usize::try_from(position).unwrap_or(usize::MAX);
-        let rest = log.get(at..).unwrap_or_default();
+        let start = usize::try_from(position).unwrap_or(usize::MAX);
+        let rest = log.get(start..).unwrap_or_default();
         let batch = rest.get(..max.min(rest.len())).unwrap_or_default();
-        let Some((_, last)) =
+        let Some(BatchSummary { last_offset, .. }) =
             batch_summaries(&Bytes::copy_from_slice(batch), true).into_iter().next()
         else {
             return Err(uncaught_exception(
@@ -172,8 +172,8 @@ fn dump_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> ToolRe
             ));
         };
 
-        if last != offset {
-            mismatches.push(format!("  Index offset: {offset}, log offset: {last}"));
+        if last_offset != offset {
+            mismatches.push(format!("  Index offset: {offset}, log offset: {last_offset}"));
         }
         if !options.has("verify-index-only") {
             print_line(&format!("offset: {offset} position: {position}"));
@@ -185,16 +185,21 @@ fn dump_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> ToolRe
     Ok(())
 }
 
-/// The max timestamp and last offset of each batch; stops after the first batch if `first_only` is set.
-fn batch_summaries(log: &Bytes, first_only: bool) -> Vec<(i64, i64)> {
+struct BatchSummary {
+    max_timestamp_ms: i64,
+    last_offset: i64,
+}
+
+/// Summarizes each batch; stops after the first batch if `first_only` is set.
+fn batch_summaries(log: &Bytes, first_only: bool) -> Vec<BatchSummary> {
     let mut found = Vec::new();
     let _ = ottla_cli_support::segment_file::walk_batches(log.clone(), |_, batch, _| {
         if first_only && !found.is_empty() {
             return;
         }
         let header = batch.header();
-        let last = i64::try_from(header.last_offset().0).unwrap_or(i64::MAX);
-        found.push((header.max_timestamp.0, last));
+        let last_offset = i64::try_from(header.last_offset().0).unwrap_or(i64::MAX);
+        found.push(BatchSummary { max_timestamp_ms: header.max_timestamp.0, last_offset });
     });
     found
 }
@@ -222,18 +227,12 @@ fn dump_time_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> T
         }
 
         let offset = base + i64::from(relative_offset);
-        let position_at_or_before = |entry: &IndexEntry| match entry {
-            IndexEntry::Offset { relative_offset: indexed_offset, position } => {
-                (*indexed_offset <= relative_offset).then_some(*position)
-            }
-            IndexEntry::Time { .. } | IndexEntry::Aborted { .. } => None,
-        };
-        let from = offsets.iter().filter_map(position_at_or_before).max().unwrap_or(0);
-        let at = usize::try_from(from).unwrap_or(usize::MAX).min(log.len());
-        let found = batch_summaries(&log.slice(at..), false);
+        let start = indexed_position(&offsets, relative_offset).min(log.len());
+        let batches = batch_summaries(&log.slice(start..), false);
 
-        match found.into_iter().find(|(_, last)| offset <= *last) {
-            Some((largest, last)) if last == offset => {
+        match batches.into_iter().find(|batch| batch.last_offset >= offset) {
+            Some(batch) if batch.last_offset == offset => {
+                let largest = batch.max_timestamp_ms;
                 if largest != timestamp_ms {
                     mismatches.push(format!(
                         "  Index timestamp: {timestamp_ms}, log timestamp: {largest}"
@@ -247,7 +246,7 @@ fn dump_time_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> T
                 }
             }
             other => {
-                let last = other.map_or(-1, |(_, last)| last);
+                let last = other.map_or(-1, |batch| batch.last_offset);
                 missing.push(format!("Indexed offset: {offset}, found log offset: {last}"));
             }
         }
@@ -262,6 +261,17 @@ fn dump_time_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> T
     errors.record("Found out of order timestamp in :", path, out_of_order);
     errors.record("The following indexed offsets are not found in :", path, missing);
     Ok(())
+}
+
+/// The position in the segment from which to search for `target`, according to the offset index.
+fn indexed_position(offset_index: &[IndexEntry], target: i32) -> usize {
+    let positions = offset_index.iter().filter_map(|entry| match entry {
+        IndexEntry::Offset { relative_offset, position } => {
+            (*relative_offset <= target).then_some(*position)
+        }
+        IndexEntry::Time { .. } | IndexEntry::Aborted { .. } => None,
+    });
+    usize::try_from(positions.max().unwrap_or(0)).unwrap_or(usize::MAX)
 }
 
 fn dump_producer_snapshot(path: &Path) -> ToolResult<()> {

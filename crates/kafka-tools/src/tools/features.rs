@@ -254,15 +254,13 @@ impl FeatureUpdates {
         };
         let result: ToolResult<()> = result.await;
 
-        let mut failure = None;
-        if let Err(exit) = result {
-            let EarlyExit::Exit { err, .. } =
-                exit.catch(|message, _| EarlyExit::fail_with_stderr(message))
-            else {
-                return Ok(());
-            };
-            failure = Some(err);
-        }
+        let failure = match result {
+            Ok(()) => None,
+            Err(exit) => match exit.catch(|message, _| EarlyExit::fail_with_stderr(message)) {
+                EarlyExit::Exit { err, .. } => Some(err),
+                _ => return Ok(()),
+            },
+        };
 
         updates.sort();
         for (name, level) in &*updates {

@@ -70,52 +70,26 @@ async fn print_offsets(arguments: &[String]) -> ToolResult<()> {
     }
 
     let time = parse_time(options.value("time")?.unwrap_or("latest"))?;
-    let rules = match options.value("topic-partitions")? {
-        Some(text) => text.split(',').map(parse_rule).collect::<ToolResult<Vec<_>>>()?,
-        None => {
-            let topics = IncludeList::new(options.value("topic")?.unwrap_or(".*"))?;
-            vec![FilterRule { topics, partitions: parse_partitions(options.value("partitions")?)? }]
-        }
-    };
+    let rules = filter_rules(&options)?;
 
     let properties = Properties::load_optional(options.value("command-config")?)?;
     let client = client(bootstrap, &properties, "GetOffsetShell")?;
 
-    let mut found: BTreeMap<String, (String, i64)> = BTreeMap::new();
-    let mut matched = false;
-    for topic in client.metadata(None, false).await?.topics {
+    let topics = client.metadata(None, false).await?.topics;
+    let mut selected = Vec::new();
+    for topic in &topics {
         let name = topic.name.as_str();
         if options.has("exclude-internal-topics") && is_internal_topic(name) {
             continue;
         }
         for partition in &topic.partitions {
-            if !rules.iter().any(|rule| rule.allows(name, partition.index)) {
-                continue;
-            }
-
-            matched = true;
-            match partition_offset(&client, name, partition.index, time).await {
-                Ok(Some(offset)) => {
-                    let line = format!("{name}:{}:{offset}", partition.index);
-                    found.insert(format!("{name}-{}", partition.index), (line, offset));
-                }
-                Ok(None) => {}
-                Err(exit) => {
-                    let skipped = |_, full| {
-                        let partition_name = format!("{name}-{}", partition.index);
-                        EarlyExit::fail_with_stderr(format!(
-                            "Skip getting offsets for topic-partition {partition_name} due to error: {full}"
-                        ))
-                    };
-                    if let EarlyExit::Exit { err, .. } = exit.catch(skipped) {
-                        print_error(&err);
-                    }
-                }
+            if rules.iter().any(|rule| rule.allows(name, partition.index)) {
+                selected.push((name, partition.index));
             }
         }
     }
 
-    if !matched {
+    if selected.is_empty() {
         let topic_rules = options.value("topic-partitions")?.unwrap_or_default().split(',');
         hint_missing_topics(&client, topic_rules.chain(options.value("topic")?)).await;
         return Err(EarlyExit::illegal_argument(
@@ -123,10 +97,44 @@ async fn print_offsets(arguments: &[String]) -> ToolResult<()> {
         ));
     }
 
-    for (line, _) in found.values() {
+    // The lines are sorted by `TOPIC-PARTITION` as text.
+    let mut lines = BTreeMap::new();
+    for (topic, index) in selected {
+        let partition = format!("{topic}-{index}");
+        match partition_offset(&client, topic, index, time).await {
+            Ok(Some(offset)) => {
+                lines.insert(partition, format!("{topic}:{index}:{offset}"));
+            }
+            Ok(None) => {}
+            Err(exit) => print_skipped_partition(&partition, exit),
+        }
+    }
+
+    for line in lines.values() {
         print_line(line);
     }
     Ok(())
+}
+
+fn filter_rules(options: &Options) -> ToolResult<Vec<FilterRule>> {
+    if let Some(text) = options.value("topic-partitions")? {
+        return text.split(',').map(parse_rule).collect();
+    }
+
+    let topics = IncludeList::new(options.value("topic")?.unwrap_or(".*"))?;
+    let partitions = parse_partitions(options.value("partitions")?)?;
+    Ok(vec![FilterRule { topics, partitions }])
+}
+
+fn print_skipped_partition(partition: &str, exit: EarlyExit) {
+    let exit = exit.catch(|_, full| {
+        EarlyExit::fail_with_stderr(format!(
+            "Skip getting offsets for topic-partition {partition} due to error: {full}"
+        ))
+    });
+    if let EarlyExit::Exit { err, .. } = exit {
+        print_error(&err);
+    }
 }
 
 async fn partition_offset(

@@ -73,12 +73,11 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let mut header = format!("\"{}\"\n", keys.join("\",\""));
 
     loop {
-        values.insert(
-            "time".to_owned(),
-            date_format
-                .as_ref()
-                .map_or_else(|| now().to_string(), |format| format_local(now(), format)),
-        );
+        let time = match &date_format {
+            Some(date_format) => format_local(now(), date_format),
+            None => now().to_string(),
+        };
+        values.insert("time".to_owned(), time);
 
         let cells = keys.iter().map(|key| (key, values.get(key).map_or("", String::as_str)));
         let text: String = match format.as_str() {
@@ -86,9 +85,10 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
             "csv" => cells.map(|(key, value)| format!("{key},\"{value}\"\n")).collect(),
             "tsv" => cells.map(|(key, value)| format!("{key}\t{value}\n")).collect(),
             _ => {
-                std::mem::take(&mut header)
-                    + &cells.map(|cell| cell.1).collect::<Vec<_>>().join(",")
-                    + "\n"
+                // The header precedes only the first row.
+                let header = std::mem::take(&mut header);
+                let row: Vec<_> = cells.map(|(_, value)| value).collect();
+                format!("{header}{}\n", row.join(","))
             }
         };
 
@@ -99,7 +99,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
         let Some(millis) = interval else { return Ok(()) };
 
         tokio::time::sleep(Duration::from_millis(millis)).await;
-        values = query.read().await?.0;
+        (values, _) = query.read().await?;
     }
 }
 

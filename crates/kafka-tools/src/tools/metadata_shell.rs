@@ -86,33 +86,34 @@ impl<'a> Shell<'a> {
             )),
             "help" | "man" => print_line(HELP),
             "ls" => self.list(paths_or_cwd),
-            "cd" => {
-                let path = paths.first().unwrap_or(&"/");
-                match self.resolve(command, path).pop() {
-                    Some(node_path)
-                        if matches!(self.last_component(&node_path).1, Node::Directory(_)) =>
-                    {
-                        self.cwd = node_path
-                    }
-                    Some(_) => print_line(&format!("cd: {path}: not a directory.")),
-                    None => {}
-                }
-            }
+            "cd" => self.change_directory(paths.first().unwrap_or(&"/")),
             "cat" | "tree" | "find" => {
                 for path in paths_or_cwd {
-                    for node_path in self.resolve(command, path) {
-                        match (command, self.last_component(&node_path).1) {
-                            ("find", node) => print_paths(path, node),
-                            ("cat", Node::Directory(_)) => {
-                                print_line(&format!("cat: {path}: Is a directory"))
-                            }
-                            (_, node) => print_tree("", node),
-                        }
-                    }
+                    self.print_matches(command, path);
                 }
             }
             _ => {
                 print_line(&format!("invalid choice: '{command}'; run `help` to list the commands"))
+            }
+        }
+    }
+
+    fn change_directory(&mut self, path: &str) {
+        let Some(node_path) = self.resolve("cd", path).pop() else { return };
+        match self.last_component(&node_path) {
+            (_, Node::Directory(_)) => self.cwd = node_path,
+            (_, Node::File(_)) => print_line(&format!("cd: {path}: not a directory.")),
+        }
+    }
+
+    /// Runs `cat`, `tree` or `find` on each node that matches `path`.
+    fn print_matches(&self, command: &str, path: &str) {
+        for node_path in self.resolve(command, path) {
+            let (_, node) = self.last_component(&node_path);
+            match (command, node) {
+                ("find", _) => print_paths(path, node),
+                ("cat", Node::Directory(_)) => print_line(&format!("cat: {path}: Is a directory")),
+                _ => print_tree("", node),
             }
         }
     }
@@ -152,18 +153,7 @@ impl<'a> Shell<'a> {
 
         let mut found = vec![start];
         for part in parts {
-            let pattern = glob_to_regex(part);
-            let is_match = |(name, _): &(&str, _)| {
-                *name == part || pattern.as_ref().is_some_and(|it| it.is_match(name))
-            };
-            let children = found.iter().flat_map(|node_path| {
-                self.last_component(node_path)
-                    .1
-                    .children()
-                    .filter(is_match)
-                    .map(|component| [&node_path[..], &[component]].concat())
-            });
-            found = children.collect();
+            found = self.matching_children(&found, part);
         }
 
         if found.is_empty() {
@@ -173,6 +163,23 @@ impl<'a> Shell<'a> {
                 _ => "no such file or directory",
             };
             print_line(&format!("{command}: {path}: {text}."));
+        }
+        found
+    }
+
+    /// The children of `parents` whose name equals or matches `glob`.
+    fn matching_children(&self, parents: &[NodePath<'a>], glob: &str) -> Vec<NodePath<'a>> {
+        let pattern = glob_to_regex(glob);
+        let mut found = Vec::new();
+        for parent in parents {
+            let (_, node) = self.last_component(parent);
+            for (name, child) in node.children() {
+                if name == glob || pattern.as_ref().is_some_and(|pattern| pattern.is_match(name)) {
+                    let mut node_path = parent.clone();
+                    node_path.push((name, child));
+                    found.push(node_path);
+                }
+            }
         }
         found
     }

@@ -123,30 +123,13 @@ pub(crate) async fn run(mut arguments: Vec<String>) -> ToolResult<()> {
     }
     let args = GRAMMAR.parse(&arguments).map_err(|error| GRAMMAR.early_exit_for(error))?;
 
-    let mut setup = PerfSettings {
-        topic: args.value("topic").unwrap_or_default().to_owned(),
-        records: parse_positive_argument(&args, "num-records")?.unwrap_or_default(),
-        warmup: parse_argument::<i64>(&args, "warmup-records", "Long")?
-            .unwrap_or_default()
-            .max(0)
-            .unsigned_abs(),
-        throughput: parse_argument(&args, "throughput", "Double")?.unwrap_or_default(),
-        transaction_ms: parse_positive_argument(&args, "transaction-duration-ms")?,
-    };
-
-    if setup.records <= setup.warmup {
-        return Err(usage_error(
-            "The value for --warmup-records must be strictly fewer than the number of records in the test, --num-records.",
-        ));
-    }
-    if setup.throughput == 0.0 {
-        return Err(usage_error("--throughput 0 would never send a record; use -1 for no limit."));
-    }
-
+    let mut setup = parse_settings(&args)?;
     let interval = parse_positive_argument(&args, "reporting-interval")?.unwrap_or(5000);
     let mut source = RecordSource::new(&args)?;
     let (client, mut settings) =
         client_and_settings(&producer_properties(&args)?, "perf-producer-client")?;
+
+    // A transactional ID or a transaction duration enables transactions; the other one gets a default.
     let id = &mut settings.producer.transactional_id;
     if id.is_some() || setup.transaction_ms.is_some() {
         id.get_or_insert(format!("performance-producer-{}", ottla_cli_support::random_uuid()?));
@@ -194,6 +177,30 @@ pub(crate) async fn run(mut arguments: Vec<String>) -> ToolResult<()> {
     }
 }
 
+fn parse_settings(args: &ParsedArgs) -> ToolResult<PerfSettings> {
+    let setup = PerfSettings {
+        topic: args.value("topic").unwrap_or_default().to_owned(),
+        records: parse_positive_argument(args, "num-records")?.unwrap_or_default(),
+        warmup: parse_argument::<i64>(args, "warmup-records", "Long")?
+            .unwrap_or_default()
+            .max(0)
+            .unsigned_abs(),
+        throughput: parse_argument(args, "throughput", "Double")?.unwrap_or_default(),
+        transaction_ms: parse_positive_argument(args, "transaction-duration-ms")?,
+    };
+
+    if setup.records <= setup.warmup {
+        return Err(usage_error(
+            "The value for --warmup-records must be strictly fewer than the number of records in the test, --num-records.",
+        ));
+    }
+    if setup.throughput == 0.0 {
+        return Err(usage_error("--throughput 0 would never send a record; use -1 for no limit."));
+    }
+
+    Ok(setup)
+}
+
 fn producer_properties(args: &ParsedArgs) -> ToolResult<Properties> {
     let pairs = [("command-property", "producer-props"), ("command-config", "producer.config")];
     if !args.has("bootstrap-server")
@@ -238,9 +245,8 @@ async fn send_records(
     for number in 0..setup.records {
         let mut now = started.elapsed();
         if setup.throughput > 0.0
-            && let Some(due) = Duration::try_from_secs_f64(number as f64 / setup.throughput)
-                .ok()
-                .filter(|due| now < *due)
+            && let Ok(due) = Duration::try_from_secs_f64(number as f64 / setup.throughput)
+            && now < due
         {
             tokio::time::sleep(due - now).await;
             now = started.elapsed();
@@ -257,16 +263,17 @@ async fn send_records(
         let sent = SendInfo {
             millis,
             bytes: value.len() as u64,
-            is_steady: (1..=number).contains(&setup.warmup),
+            is_steady: setup.warmup > 0 && number >= setup.warmup,
         };
         producer.push(&setup.topic, None, &record, sent.to_tag()).await?;
 
-        if let Some(duration_ms) = setup.transaction_ms
-            && (*transaction_start.get_or_insert(millis) + duration_ms <= millis
-                || number + 1 == setup.records)
-        {
-            producer.commit().await?;
-            transaction_start = None;
+        if let Some(duration_ms) = setup.transaction_ms {
+            let commit_at = *transaction_start.get_or_insert(millis) + duration_ms;
+            let is_last = number + 1 == setup.records;
+            if millis >= commit_at || is_last {
+                producer.commit().await?;
+                transaction_start = None;
+            }
         }
     }
 

@@ -80,16 +80,17 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let interval = Duration::from_millis(options.number("report-interval-ms")?.unwrap_or(30_000));
 
     let mut partitions = initial_progress(&admin, &options).await?;
-    let mut brokers: BTreeMap<NodeId, bool> =
+    // Whether the latest fetch from each broker succeeded, so that an outage is reported only once.
+    let mut is_reachable: BTreeMap<NodeId, bool> =
         partitions.values().flat_map(|state| state.replicas.keys().map(|id| (*id, true))).collect();
 
     print_timestamped("verification process is started");
     let mut reported = Instant::now();
     loop {
-        for (broker, was_reachable) in &mut brokers {
+        for (broker, reachable) in &mut is_reachable {
             let fetched = fetch(&admin, *broker, size, &mut partitions).await;
-            let had_been_reachable = std::mem::replace(was_reachable, fetched.is_ok());
-            if had_been_reachable && let Err(error) = fetched {
+            let was_reachable = std::mem::replace(reachable, fetched.is_ok());
+            if was_reachable && let Err(error) = fetched {
                 print_error(&format!(
                     "Temporarily unable to verify the replicas on broker {broker}: {error}"
                 ));
@@ -139,24 +140,18 @@ async fn initial_progress(admin: &Admin, options: &Options) -> ToolResult<Progre
         Some(time) => OffsetSpec::At(Timestamp(time)),
     };
 
+    let topics = admin.client().metadata(None, false).await?.topics;
     let mut partitions = ProgressByPartition::new();
-    for topic in admin
-        .client()
-        .metadata(None, false)
-        .await?
-        .topics
-        .iter()
-        .filter(|topic| include.allows(&topic.name))
-    {
+    for topic in topics.iter().filter(|topic| include.allows(&topic.name)) {
         let indexes: Vec<_> = topic.partitions.iter().map(|partition| partition.index).collect();
         let mut ends = admin.list_offsets(&topic.name, &indexes, OffsetSpec::Latest).await?;
         let mut starting_points = admin.list_offsets(&topic.name, &indexes, spec).await?;
 
         for partition in &topic.partitions {
-            let [end, start] = [&mut ends, &mut starting_points]
-                .map(|all| all.remove(&partition.index).transpose());
-            let high_watermark = end?.and_then(|listed| listed.offset).unwrap_or_default();
-            let next_offset = start?.and_then(|listed| listed.offset).unwrap_or(high_watermark);
+            let end = ends.remove(&partition.index).transpose()?;
+            let start = starting_points.remove(&partition.index).transpose()?;
+            let high_watermark = end.and_then(|listed| listed.offset).unwrap_or_default();
+            let next_offset = start.and_then(|listed| listed.offset).unwrap_or(high_watermark);
             let replicas = partition.replicas.iter().map(|id| (*id, Vec::new())).collect();
             partitions.insert(
                 TopicPartition::new(&topic.name, partition.index),

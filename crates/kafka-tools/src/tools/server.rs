@@ -61,8 +61,10 @@ pub(super) fn stop(arguments: &[String]) -> ToolResult<()> {
         ));
     }
 
+    // A config key and the value that it must have. `--node-id` takes precedence over `--process-role`.
     let filter = filters.iter().find_map(|(option, key)| {
-        Some((*key, arguments.iter().find_map(|arg| arg.strip_prefix(option))?))
+        let value = arguments.iter().find_map(|arg| arg.strip_prefix(option))?;
+        Some((*key, value))
     });
 
     let signal = match std::env::var("SIGNAL").unwrap_or_default().trim_start_matches("SIG") {
@@ -86,12 +88,12 @@ pub(super) fn stop(arguments: &[String]) -> ToolResult<()> {
         return Err(EarlyExit::fail_with_stdout("No kafka server to stop"));
     }
 
-    let failures = nodes.iter().filter_map(|process| {
-        ottla_sys::send_signal(process.pid, signal)
-            .err()
-            .map(|error| format!("process {}: {error}", process.pid))
-    });
-    let failures: Vec<_> = failures.collect();
+    let mut failures = Vec::new();
+    for process in &nodes {
+        if let Err(error) = ottla_sys::send_signal(process.pid, signal) {
+            failures.push(format!("process {}: {error}", process.pid));
+        }
+    }
     if failures.is_empty() { Ok(()) } else { Err(EarlyExit::fail_with_stderr(failures.join("\n"))) }
 }
 

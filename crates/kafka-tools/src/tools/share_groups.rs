@@ -273,25 +273,25 @@ fn print_members(group: &GroupDescription, verbose: bool) {
         vec![header_row("GROUP,CONSUMER-ID,HOST,CLIENT-ID,#PARTITIONS,MEMBER-EPOCH,ASSIGNMENT")];
     for member in members {
         let topics = member.assigned.iter().map(|(topic, indexes)| {
-            format!(
-                "{topic}:{}",
-                Vec::from_iter(BTreeSet::from_iter(indexes).iter().map(ToString::to_string))
-                    .join(",")
-            )
+            let indexes =
+                Vec::from_iter(BTreeSet::from_iter(indexes).iter().map(ToString::to_string));
+            format!("{topic}:{}", indexes.join(","))
         });
         let count = member.assigned.values().map(Vec::len).sum::<usize>();
         let epoch = member.consumer.as_ref().map(|consumer| consumer.epoch);
-        let names = [&group.id, &member.id, &member.host, &member.client_id].map(String::clone);
-        rows.push(
-            [
-                &names[..],
-                &[count.to_string(), format_or_dash(epoch), Vec::from_iter(topics).join(";")],
-            ]
-            .concat(),
-        );
+        rows.push(vec![
+            group.id.clone(),
+            member.id.clone(),
+            member.host.clone(),
+            member.client_id.clone(),
+            count.to_string(),
+            format_or_dash(epoch),
+            Vec::from_iter(topics).join(";"),
+        ]);
     }
 
-    print_table(&widths, &rows, 5..6, verbose);
+    let epoch_column = 5..6;
+    print_table(&widths, &rows, epoch_column, verbose);
 }
 
 async fn reset_offsets(admin: &Admin, options: &Options) -> ToolResult<()> {

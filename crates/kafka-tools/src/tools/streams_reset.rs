@@ -310,52 +310,44 @@ impl ApplicationReset<'_> {
         let start_offsets = self.list_offsets("input", OffsetSpec::Earliest).await?;
         let number = || self.options.number::<i64>(scenario).map(Option::unwrap_or_default);
 
+        // A scenario either returns its offsets, or requests a base offset for each partition, plus a shift.
         let (bases, shift): (Offsets, i64) = match scenario {
             "to-latest" => return Ok(ends),
             "to-datetime" => {
                 return self.offsets_for_timestamp(parse_datetime_ms(text)?, &ends).await;
             }
             "by-duration" => {
-                return self
-                    .offsets_for_timestamp(now().saturating_sub(parse_duration_ms(text)?), &ends)
-                    .await;
+                let timestamp = now().saturating_sub(parse_duration_ms(text)?);
+                return self.offsets_for_timestamp(timestamp, &ends).await;
             }
             "to-offset" => {
                 (ends.keys().map(|key| (key.clone(), Offset::ZERO)).collect(), number()?)
             }
             "from-file" => (self.offsets_from_file(text).await?, 0),
             "shift-by" => {
-                let committed = self.admin.group_offsets(self.group).await?.into_iter();
-                (
-                    ends.clone()
-                        .into_iter()
-                        .chain(committed.map(|(key, entry)| (key, entry.offset)))
-                        .collect(),
-                    number()?,
-                )
+                // A partition without a committed offset is shifted from its end.
+                let committed = self.admin.group_offsets(self.group).await?;
+                let mut bases = ends.clone();
+                bases.extend(committed.into_iter().map(|(key, entry)| (key, entry.offset)));
+                (bases, number()?)
             }
             _ => return Ok(start_offsets),
         };
 
-        let bounded = sort_in_java_hash_order(&ends).into_iter().map(|(key, end)| {
-            let missing_offset = || {
-                EarlyExit::illegal_argument(format!(
-                    "file {text} has no offset for partition {}-{}",
-                    key.0, key.1
-                ))
+        let mut targets = Offsets::new();
+        for (key, end) in sort_in_java_hash_order(&ends) {
+            let Some(base) = bases.get(key) else {
+                let (topic, index) = key;
+                return Err(EarlyExit::illegal_argument(format!(
+                    "file {text} has no offset for partition {topic}-{index}"
+                )));
             };
-            let requested =
-                bases.get(key).ok_or_else(missing_offset)?.to_wire().saturating_add(shift);
-            Ok((
-                key.clone(),
-                clamp_to_log_range(
-                    requested,
-                    start_offsets.get(key).copied().unwrap_or_default(),
-                    *end,
-                ),
-            ))
-        });
-        bounded.collect()
+
+            let requested = base.to_wire().saturating_add(shift);
+            let start = start_offsets.get(key).copied().unwrap_or_default();
+            targets.insert(key.clone(), clamp_to_log_range(requested, start, *end));
+        }
+        Ok(targets)
     }
 
     async fn offsets_for_timestamp(&self, millis: i64, ends: &Offsets) -> ToolResult<Offsets> {

@@ -235,10 +235,9 @@ async fn abort(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> {
     let partition = parse_topic_partition(args)?;
     let missing = |name| EarlyExit::fail_with_stderr(format!("Missing required argument --{name}"));
 
-    let producer = match (
-        parse_number(args, "start-offset")?.map(Offset),
-        parse_number(args, "producer-id")?,
-    ) {
+    let start_offset = parse_number(args, "start-offset")?.map(Offset);
+    let producer_id = parse_number(args, "producer-id")?;
+    let producer = match (start_offset, producer_id) {
         (Some(start), _) => {
             let action = format!("validate producer state for partition {partition}");
             let all = admin
@@ -252,13 +251,13 @@ async fn abort(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> {
                 .find(|state| state.transaction_start == Some(start))
                 .ok_or_else(|| EarlyExit::fail_with_stderr(not_found))?
         }
-        (None, Some(id)) => PartitionProducer::new(
-            ProducerId(id),
-            ProducerEpoch(
-                parse_number(args, "producer-epoch")?.ok_or_else(|| missing("producer-epoch"))?,
-            ),
-            args.number("coordinator-epoch").ok_or_else(|| missing("coordinator-epoch"))?,
-        ),
+        (None, Some(id)) => {
+            let epoch =
+                parse_number(args, "producer-epoch")?.ok_or_else(|| missing("producer-epoch"))?;
+            let coordinator_epoch =
+                args.number("coordinator-epoch").ok_or_else(|| missing("coordinator-epoch"))?;
+            PartitionProducer::new(ProducerId(id), ProducerEpoch(epoch), coordinator_epoch)
+        }
         (None, None) => {
             return Err(EarlyExit::fail_with_stderr(
                 "The transaction to abort must be identified either with --start-offset (for brokers on 3.0 or \
@@ -371,16 +370,17 @@ async fn hanging_transactions<'a>(
 
     let mut found = Vec::new();
     for (partition, state) in open {
-        if let Some(id) = ids.get(&state.producer) {
-            match admin.describe_transaction(id).await {
-                Ok(transaction) if transaction.partitions.contains(partition) => continue,
-                Err(error) if error.code() != Some(ErrorCode::TransactionalIdNotFound) => {
-                    return Err(error);
-                }
-                Ok(_) | Err(_) => {}
-            }
+        let is_tracked = match ids.get(&state.producer) {
+            None => false,
+            Some(id) => match admin.describe_transaction(id).await {
+                Ok(transaction) => transaction.partitions.contains(partition),
+                Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => false,
+                Err(error) => return Err(error),
+            },
+        };
+        if !is_tracked {
+            found.push((partition, state));
         }
-        found.push((partition, state));
     }
     Ok(found)
 }

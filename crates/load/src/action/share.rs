@@ -105,7 +105,8 @@ impl ShareWorker {
         let redeliveries = records.iter().filter(|it| it.deliveries > 1).count() as u64;
         runner.meter.lock().increment_counter(Metric::Redeliveries, runner.now(), redeliveries);
 
-        let checked = check_not_accepted(
+        // A redelivery of an accepted record fails the iteration only after the records are acknowledged.
+        let redelivery_check = check_not_accepted(
             &runner.accepted.lock().confirmed,
             records.iter().map(|it| &it.record),
         );
@@ -115,9 +116,11 @@ impl ShareWorker {
             // Releasing a record only once keeps it below the delivery count limit.
             let rate = if shared.deliveries == 1 { self.release_rate } else { 0.0 };
             self.release_accumulator = self.release_accumulator.fract() + rate;
+            let should_accept = self.release_accumulator < 1.0;
+
             let record = &shared.record;
             let key = (Arc::clone(&record.topic), record.partition, record.offset.0);
-            if self.release_accumulator < 1.0 {
+            if should_accept {
                 if shared.deliveries > 1 {
                     runner.accepted.lock().released.remove(&key);
                 }
@@ -134,7 +137,8 @@ impl ShareWorker {
         runner.surplus.fetch_add(accepted.len() as u64, Relaxed);
         insert_offsets(&mut runner.accepted.lock().confirmed, &accepted);
 
-        checked.map(|()| !records.is_empty())
+        redelivery_check?;
+        Ok(!records.is_empty())
     }
 
     pub(super) async fn close(self) {

@@ -56,17 +56,18 @@ impl TransactionWorker {
         };
 
         self.abort_accumulator = self.abort_accumulator.fract() + self.abort_rate;
-        let mut outcome = Outcome::Failed;
-        if result.is_ok() && self.abort_accumulator < 1.0 {
+        let should_commit = result.is_ok() && self.abort_accumulator < 1.0;
+        if should_commit {
             result = self.writer.producer.commit().await;
-            outcome = match result {
-                Ok(()) => Outcome::Acked,
-                Err(ClientError::MustAbort(_)) => Outcome::Failed,
-                Err(_) => Outcome::Unknown,
-            };
         }
+        let outcome = match result {
+            _ if !should_commit => Outcome::Failed,
+            Ok(()) => Outcome::Acked,
+            Err(ClientError::MustAbort(_)) => Outcome::Failed,
+            Err(_) => Outcome::Unknown,
+        };
 
-        let aborted =
+        let abort_result =
             if outcome == Outcome::Failed { self.writer.producer.abort().await } else { Ok(()) };
         self.runner.shared.journal.lock().record_transaction(
             self.writer.tracker.writer,
@@ -86,14 +87,14 @@ impl TransactionWorker {
             member.rewind_to_committed();
         }
 
-        if outcome == Outcome::Unknown || aborted.is_err() {
+        if outcome == Outcome::Unknown || abort_result.is_err() {
             // A new producer with the same transactional ID makes the coordinator complete the old producer's open
             // transaction.
             self.writer = Writer::new(&self.runner, 0, Some(self.transactional_id.clone()));
             self.writer.prepare().await?;
         }
 
-        result.and(aborted)
+        result.and(abort_result)
     }
 
     /// Ends an interrupted transaction. Left open, it would hold back the last stable offset and block the read-back.

@@ -103,7 +103,10 @@ impl Writer {
         let client = Client::new(settings.client.clone());
         let receiver = Arc::clone(&tracker);
 
-        let shares = runner.shared_producer_count().unwrap_or(1).min(scenario.topics.len());
+        // The topics are assigned to the scenario's producers round-robin.
+        let stride = runner.shared_producer_count().unwrap_or(1).min(scenario.topics.len());
+        let topics = scenario.topics.iter().skip(index % stride).step_by(stride);
+
         Self {
             producer: Producer::with_receipts(client.clone(), options, move |receipt| {
                 receiver.on_receipt(receipt)
@@ -116,7 +119,7 @@ impl Writer {
                 keys,
                 u64::from(shared.run_id) << 32 | u64::from(writer),
             ),
-            topics: scenario.topics.iter().skip(index % shares).step_by(shares).cloned().collect(),
+            topics: topics.cloned().collect(),
         }
     }
 

@@ -39,11 +39,14 @@ pub(crate) async fn read_back(
     let journal = std::mem::take(&mut *shared.journal.lock());
     let mut reader = TopicReader { admin, shared, journal, stall_timeout, read: 0, progress };
     let mut verdict = CheckResults::default();
-    let checked = || scenarios.iter().enumerate().filter(|(_, it)| !it.checks().is_empty());
+    let checked_scenarios =
+        || scenarios.iter().enumerate().filter(|(_, it)| !it.checks().is_empty());
 
     // For each readable topic, whether retention and compaction have left all of this run's records in place.
     let mut is_intact = BTreeMap::new();
-    for topic in checked().flat_map(|(_, it)| &it.topics).collect::<BTreeSet<_>>() {
+    let topics: BTreeSet<_> =
+        checked_scenarios().flat_map(|(_, scenario)| &scenario.topics).collect();
+    for topic in topics {
         match reader.read_topic(&Arc::from(topic.as_str())).await {
             Ok(intact) => {
                 is_intact.insert(topic, intact);
@@ -59,10 +62,11 @@ pub(crate) async fn read_back(
         }
     }
 
-    for (number, scenario) in checked() {
+    for (number, scenario) in checked_scenarios() {
         let unread = scenario.topics.iter().filter(|topic| !is_intact.contains_key(topic)).count();
         verdict.add_counts(number, Check::Readable, scenario.topics.len(), unread as u64);
 
+        // If the scenario copies a topic, its committed offsets show how far each partition was copied.
         let Some(source) = scenario.source_topic() else { continue };
         let can_count_copies = shared.segment.is_full()
             && scenario.topics.iter().all(|it| is_intact.get(it) == Some(&true));

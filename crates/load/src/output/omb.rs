@@ -8,7 +8,7 @@ use crate::aggregate::Stat;
 use crate::measurements::{Measurements, TimelinePoint};
 use crate::metric::Metric;
 use crate::payload::{SizeDistribution, ValueSource};
-use crate::plan::Action;
+use crate::plan::{Action, Plan, Scenario};
 use crate::summary::Summary;
 
 /// Field name suffixes, in the order of [`TimelinePoint::TREND_STATS`].
@@ -86,6 +86,7 @@ pub(super) fn build_result_json(summary: &Summary) -> Value {
             fields.insert(format!("{total}{suffix}"), aggregated(stat));
         }
 
+        // 50 percentiles for each additional nine, from 0 to 99.999, and then the maximum.
         let percents = (0..=250)
             .map(|step| 100.0 - 100.0 * 0.1_f64.powf(f64::from(step) / 50.0))
             .chain([100.0]);
@@ -100,9 +101,37 @@ pub(super) fn build_result_json(summary: &Summary) -> Value {
 
 /// The workload fields of the result, taken from the first producing scenario.
 fn workload_fields(Summary { plan, .. }: &Summary) -> Map<String, Value> {
-    let shape = plan.scenarios.iter().find_map(|scenario| {
+    let shape = plan
+        .scenarios
+        .iter()
+        .find_map(|scenario| WorkloadShape::of(plan, scenario))
+        .unwrap_or_default();
+    let fields = [
+        ("workload", json!(plan.name)),
+        ("driver", json!(plan.driver)),
+        ("messageSize", json!(shape.message_bytes)),
+        ("topics", json!(shape.topics)),
+        ("partitions", json!(shape.partitions)),
+        ("producersPerTopic", json!(shape.producers_per_topic)),
+        ("consumersPerTopic", json!(shape.consumers_per_topic)),
+    ];
+    fields.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
+}
+
+#[derive(Default)]
+struct WorkloadShape {
+    message_bytes: usize,
+    topics: usize,
+    partitions: usize,
+    producers_per_topic: usize,
+    consumers_per_topic: usize,
+}
+
+impl WorkloadShape {
+    /// Returns `None` unless `scenario` is a producing one.
+    fn of(plan: &Plan, scenario: &Scenario) -> Option<Self> {
         let Action::Produce { producers, readers } = scenario.action else { return None };
-        let size = match &scenario.values {
+        let message_bytes = match &scenario.values {
             ValueSource::Generated { size: SizeDistribution::Between(min, max), .. } => {
                 min.midpoint(*max)
             }
@@ -112,25 +141,16 @@ fn workload_fields(Summary { plan, .. }: &Summary) -> Map<String, Value> {
             ValueSource::Fixed(all) => all.iter().map(Vec::len).sum::<usize>() / all.len(),
             ValueSource::Template(_) => 0,
         };
+
         let topics = scenario.topics.len();
         let partitions =
             plan.topics.first().and_then(|topic| topic.partitions).unwrap_or_default() as usize;
-        Some([
-            size,
-            topics,
-            partitions,
-            producers.div_ceil(topics),
-            readers.map_or(0, |it| {
-                it.consumers.div_ceil(if it.has_group_per_topic { 1 } else { topics })
-            }),
-        ])
-    });
-    let counts = ["messageSize", "topics", "partitions", "producersPerTopic", "consumersPerTopic"]
-        .into_iter()
-        .zip(shape.unwrap_or_default().map(Value::from));
-    [("workload", json!(plan.name)), ("driver", json!(plan.driver))]
-        .into_iter()
-        .chain(counts)
-        .map(|(key, value)| (key.to_owned(), value))
-        .collect()
+        let producers_per_topic = producers.div_ceil(topics);
+        let consumers_per_topic = match readers {
+            None => 0,
+            Some(readers) if readers.has_group_per_topic => readers.consumers,
+            Some(readers) => readers.consumers.div_ceil(topics),
+        };
+        Some(Self { message_bytes, topics, partitions, producers_per_topic, consumers_per_topic })
+    }
 }

@@ -161,20 +161,22 @@ fn translate_workload(
     let seconds =
         warmup + backlog_fill_seconds + root.child("testDurationMinutes").number(1e5)? * 60.0;
 
-    let keys = [
+    let distributors = [
         ("NO_KEY", None),
         ("KEY_ROUND_ROBIN", Some("sequential")),
         ("RANDOM_NANO", Some("uniform")),
     ];
-    let keys =
-        root.child("keyDistributor").parse_or(None, |it| it.parse_choice("distributor", &keys))?;
+    let key_distribution = root
+        .child("keyDistributor")
+        .parse_or(None, |it| it.parse_choice("distributor", &distributors))?;
 
+    // Each part is a JSON object with some of the scenario's keys; they are merged at the end.
     let mut parts = vec![json!({
         "topic": topics,
         "producers": producers,
         "duration": format!("{seconds}s"),
         "value": translate_payload(root, path, size)?,
-        "key": keys.map(|distribution| json!({"count": 10_000, "distribution": distribution})),
+        "key": key_distribution.map(|distribution| json!({"count": 10_000, "distribution": distribution})),
     })];
 
     if rate == 0.0 || rate >= UNLIMITED_RATE {

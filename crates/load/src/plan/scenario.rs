@@ -53,11 +53,12 @@ pub(super) fn parse_scenario(
     node: &Node<'_>,
     inherited: &ScenarioDefaults<'_>,
 ) -> ParseResult<Scenario> {
+    // Reject a scalar or a list in place of the scenario's mapping.
     node.entries()?;
-    let (action_name, action_keys) = node
-        .child("action")
-        .parse_or(ACTIONS[0], |it| it.parse_choice("action", &ACTIONS.map(|it| (it.0, it))))?;
-    let (kind, executor_keys) = select_executor(node)?;
+    let choices = ACTIONS.map(|(name, keys)| (name, (name, keys)));
+    let (action_name, action_keys) =
+        node.child("action").parse_or(ACTIONS[0], |it| it.parse_choice("action", &choices))?;
+    let (executor_name, executor_keys) = select_executor(node)?;
     node.reject_unknown_keys(&format!(
         "action executor topic {executor_keys} {action_keys} startTime gracefulStop tags client"
     ))?;
@@ -68,23 +69,14 @@ pub(super) fn parse_scenario(
         action,
         Action::Consume | Action::Share { .. } | Action::Transaction { from: Some(_), .. }
     );
-    if is_consumer && kind.ends_with("rate") {
+    if is_consumer && executor_name.ends_with("rate") {
         return Err(node.error("consumers must keep reading: set `vus` instead of a rate"));
     }
 
-    let executor = parse_executor_settings(kind, node, shares_clients)?;
+    let executor = parse_executor_settings(executor_name, node, shares_clients)?;
     check_has_iterations(&executor, node)?;
 
-    let topics =
-        node.child("topic").items().iter().map(Node::text).collect::<ParseResult<Vec<_>>>()?;
-    let needs_topic = match action {
-        Action::Admin(call) => call == AdminCall::ListOffsets,
-        _ => true,
-    };
-    if needs_topic && topics.is_empty() {
-        return Err(node.child("topic").error("a value is required"));
-    }
-
+    let topics = parse_topic_names(&node.child("topic"), &action)?;
     let client =
         super::file::parse_client_configs(&node.child("client"), inherited.client.clone())?;
     if client.contains_key("bootstrap.servers") {
@@ -118,6 +110,18 @@ pub(super) fn parse_scenario(
         is_checked: inherited.is_checked,
         action,
     })
+}
+
+fn parse_topic_names(node: &Node<'_>, action: &Action) -> ParseResult<Vec<String>> {
+    let topics = node.items().iter().map(Node::text).collect::<ParseResult<Vec<_>>>()?;
+    let needs_topic = match action {
+        Action::Admin(call) => *call == AdminCall::ListOffsets,
+        _ => true,
+    };
+    if needs_topic && topics.is_empty() {
+        return Err(node.error("a value is required"));
+    }
+    Ok(topics)
 }
 
 /// Returns the scenario's entry of [`EXECUTORS`]. If `executor` is not set, the scenario's other keys imply it.

@@ -125,52 +125,52 @@ fn add_series(data: &mut Option<Data>, series: &Series, start: u64, time: u64) -
         value: Some(Number::Double(value)),
     };
 
-    let sum = match &series.reading {
-        Reading::Meter { count, .. } => Some(*count as f64),
-        Reading::Counter(value) => Some(*value),
-        _ => None,
-    };
-    if let Some(value) = sum {
-        let empty = Sum { temporality: CUMULATIVE, is_monotonic: true, ..Sum::default() };
-        let point = number(attributes, value);
-        let size = point.encoded_len();
-        if let Data::Sum(sum) = data.get_or_insert(Data::Sum(empty)) {
-            sum.data_points.push(point);
-        }
-        return size;
-    }
-
-    if let Reading::Histogram(snapshot) = &series.reading {
-        let scale = series.definition.scale;
-        let quantile =
-            |(quantile, value): (f64, u64)| Quantile { quantile, value: value as f64 * scale };
-        let point = SummaryPoint {
-            attributes,
-            start,
-            time,
-            count: snapshot.count,
-            sum: snapshot.sum as f64 * scale,
-            quantiles: QUANTILES.into_iter().zip(snapshot.quantiles).map(quantile).collect(),
-        };
-        let size = point.encoded_len();
-        if let Data::Summary(summary) = data.get_or_insert(Data::Summary(Summary::default())) {
-            summary.data_points.push(point);
-        }
-        return size;
-    }
-
-    let value = match &series.reading {
-        Reading::Gauge(value) => *value,
+    match &series.reading {
+        Reading::Meter { count, .. } => add_sum_point(data, number(attributes, *count as f64)),
+        Reading::Counter(value) => add_sum_point(data, number(attributes, *value)),
+        Reading::Gauge(value) => add_gauge_point(data, number(attributes, *value)),
         Reading::State(state) => {
             attributes.push(string_attribute(series.definition.name, state));
-            1.0
+            add_gauge_point(data, number(attributes, 1.0))
         }
-        _ => return 0,
-    };
-    let point = number(attributes, value);
+        Reading::Histogram(snapshot) => {
+            let scale = series.definition.scale;
+            let quantile =
+                |(quantile, value): (f64, u64)| Quantile { quantile, value: value as f64 * scale };
+            let point = SummaryPoint {
+                attributes,
+                start,
+                time,
+                count: snapshot.count,
+                sum: snapshot.sum as f64 * scale,
+                quantiles: QUANTILES.into_iter().zip(snapshot.quantiles).map(quantile).collect(),
+            };
+            add_summary_point(data, point)
+        }
+    }
+}
+
+fn add_sum_point(data: &mut Option<Data>, point: NumberPoint) -> usize {
+    let size = point.encoded_len();
+    let empty = Sum { temporality: CUMULATIVE, is_monotonic: true, ..Sum::default() };
+    if let Data::Sum(sum) = data.get_or_insert(Data::Sum(empty)) {
+        sum.data_points.push(point);
+    }
+    size
+}
+
+fn add_gauge_point(data: &mut Option<Data>, point: NumberPoint) -> usize {
     let size = point.encoded_len();
     if let Data::Gauge(gauge) = data.get_or_insert(Data::Gauge(Gauge::default())) {
         gauge.data_points.push(point);
+    }
+    size
+}
+
+fn add_summary_point(data: &mut Option<Data>, point: SummaryPoint) -> usize {
+    let size = point.encoded_len();
+    if let Data::Summary(summary) = data.get_or_insert(Data::Summary(Summary::default())) {
+        summary.data_points.push(point);
     }
     size
 }

@@ -146,26 +146,12 @@ pub(super) fn principals(options: &Options, option: &str) -> ToolResult<BTreeSet
 pub(super) fn requested_acls(options: &Options) -> ToolResult<AclsByResource> {
     let is_producer = options.has("producer");
     let is_consumer = options.has("consumer");
-    let mut requested_acls = AclsByResource::new();
-
     if !is_producer && !is_consumer {
-        let operations = operations(options);
-        let valid_operations: Vec<Operation> = operations.iter().copied().flatten().collect();
-        let entries = requested_entries(options, &valid_operations)?;
-        let patterns = required_patterns(options)?;
-        let has_principals = options.has("allow-principal") || options.has("deny-principal");
-        if has_principals && valid_operations.len() < operations.len() {
-            check_operations(&patterns, |_| false)?;
-        }
-        check_operations(&patterns, |kind| {
-            entries.iter().all(|entry| is_supported(kind, entry.operation))
-        })?;
-
-        requested_acls.extend(patterns.into_iter().map(|pattern| (pattern, entries.clone())));
-        return Ok(requested_acls);
+        return acls_for_operations(options);
     }
 
     let patterns = required_patterns(options)?;
+    let mut requested_acls = AclsByResource::new();
     let mut add_entries = |kind, operations: &[Operation]| -> ToolResult<()> {
         let entries = requested_entries(options, operations)?;
         for pattern in patterns.iter().filter(|pattern| pattern.kind == kind) {
@@ -189,6 +175,26 @@ pub(super) fn requested_acls(options: &Options) -> ToolResult<AclsByResource> {
     }
 
     Ok(requested_acls)
+}
+
+/// The ACLs for `--operation`, when neither `--producer` nor `--consumer` is given.
+fn acls_for_operations(options: &Options) -> ToolResult<AclsByResource> {
+    let operations = operations(options);
+    let valid_operations: Vec<Operation> = operations.iter().copied().flatten().collect();
+    let entries = requested_entries(options, &valid_operations)?;
+    let patterns = required_patterns(options)?;
+
+    let has_principals = options.has("allow-principal") || options.has("deny-principal");
+    let has_unknown_operation = valid_operations.len() < operations.len();
+    if has_principals && has_unknown_operation {
+        // No resource type supports an unknown operation.
+        check_operations(&patterns, |_| false)?;
+    }
+    check_operations(&patterns, |kind| {
+        entries.iter().all(|entry| is_supported(kind, entry.operation))
+    })?;
+
+    Ok(patterns.into_iter().map(|pattern| (pattern, entries.clone())).collect())
 }
 
 fn required_patterns(options: &Options) -> ToolResult<BTreeSet<ResourcePattern>> {

@@ -259,12 +259,11 @@ fn check_keys(entities: &Entities, changes: &Changes) -> ToolResult<()> {
 
     let (mechanisms, unknown) = classify_non_quota_keys(changes.added_keys());
     let mut unknown = scala_filtered_order(unknown, changes.add.len());
-    let mut set = "Set";
     if has_client {
         unknown = scala_union(unknown, &mechanisms);
-        // Scala prints a map's key set as `Set`, but a union of more than four keys as `HashSet`.
-        set = if unknown.len() > 4 { "HashSet" } else { set };
     }
+    // Scala prints a map's key set as `Set`, but a union of more than four keys as `HashSet`.
+    let set = if has_client && unknown.len() > 4 { "HashSet" } else { "Set" };
 
     let unexpected = |action: &str, list: &str, names: &[String]| {
         EarlyExit::illegal_argument(format!(
@@ -288,6 +287,11 @@ fn check_keys(entities: &Entities, changes: &Changes) -> ToolResult<()> {
     if has_client || changes.keys(|key| scram_mechanism(key).is_some()).is_empty() {
         return Ok(());
     }
+    check_scram_change(entities, changes)
+}
+
+/// Checks that a change of SCRAM credentials names its user and includes no quotas.
+fn check_scram_change(entities: &Entities, changes: &Changes) -> ToolResult<()> {
     if entities.names.iter().any(String::is_empty) {
         return Err(EarlyExit::illegal_argument(
             "The use of --entity-default or --user-defaults is not allowed with User SCRAM Credentials using \

@@ -63,36 +63,57 @@ struct OffsetRow {
     partition: PartitionIndex,
     committed: Option<(Offset, Option<LeaderEpoch>)>,
     end: Option<Offset>,
-    /// The member ID, host and client ID of the assigned consumer.
-    owner: [String; 3],
+    owner: Owner,
+}
+
+/// The consumer that a partition is assigned to.
+#[derive(Clone)]
+struct Owner {
+    member_id: String,
+    host: String,
+    client_id: String,
+}
+
+impl Owner {
+    fn of(member: &GroupMember) -> Self {
+        Self {
+            member_id: member.id.clone(),
+            host: member.host.clone(),
+            client_id: member.client_id.clone(),
+        }
+    }
+
+    fn none() -> Self {
+        Self {
+            member_id: MISSING.to_owned(),
+            host: MISSING.to_owned(),
+            client_id: MISSING.to_owned(),
+        }
+    }
 }
 
 /// Builds the rows, grouped by member: members with the most partitions first, unassigned partitions last.
 async fn offset_rows(admin: &Admin, group: &GroupDescription) -> ToolResult<Vec<OffsetRow>> {
     let committed = admin.group_offsets(&group.id).await.map_err(runtime_exception)?;
 
-    let assigned_partitions = |member: &GroupMember| -> Partitions {
-        let topics = member.assigned.iter();
-        topics.flat_map(|(t, all)| all.iter().map(move |index| (t.clone(), *index))).collect()
-    };
-    let mut assignments: Vec<(Partitions, [String; 3])> = group
-        .members
-        .iter()
-        .map(|member| {
-            (
-                assigned_partitions(member),
-                [&member.id, &member.host, &member.client_id].map(Clone::clone),
-            )
-        })
-        .filter(|(partitions, _)| !partitions.is_empty())
-        .collect();
+    let mut assignments = Vec::new();
+    for member in &group.members {
+        let mut partitions = Partitions::new();
+        for (topic, indexes) in &member.assigned {
+            partitions.extend(indexes.iter().map(|index| (topic.clone(), *index)));
+        }
+        if !partitions.is_empty() {
+            assignments.push((partitions, Owner::of(member)));
+        }
+    }
     assignments.sort_by_key(|(partitions, _)| std::cmp::Reverse(partitions.len()));
 
-    let assigned: BTreeSet<_> = assignments.iter().flat_map(|entry| entry.0.clone()).collect();
+    let assigned: BTreeSet<_> =
+        assignments.iter().flat_map(|(partitions, _)| partitions.clone()).collect();
     let unassigned: Partitions =
         committed.keys().filter(|key| !assigned.contains(*key)).cloned().collect();
     if !unassigned.is_empty() {
-        assignments.push((unassigned, [MISSING; 3].map(str::to_owned)));
+        assignments.push((unassigned, Owner::none()));
     }
 
     let mut offset_rows = Vec::new();
@@ -127,6 +148,8 @@ pub(in crate::tools) async fn lookup_offsets(
 }
 
 fn print_offsets(group: &GroupDescription, rows: &[OffsetRow], verbose: bool) {
+    const LEADER_EPOCH_COLUMN: usize = 3;
+
     if !print_state_notice(group, rows.len()) {
         return;
     }
@@ -141,18 +164,19 @@ fn print_offsets(group: &GroupDescription, rows: &[OffsetRow], verbose: bool) {
         15,
         15,
         15,
-        widest(|row| &row.owner[0]).max(15),
-        widest(|row| &row.owner[1]).max(15),
+        widest(|row| &row.owner.member_id).max(15),
+        widest(|row| &row.owner.host).max(15),
     ];
 
     let mut out = String::new();
     let mut line = |cells: [&str; 10]| {
         out.push('\n');
         for (column, (cell, width)) in cells.iter().zip(widths).enumerate() {
-            if column != 3 || verbose {
+            if column != LEADER_EPOCH_COLUMN || verbose {
                 out.push_str(&format!("{cell:<width$} "));
             }
         }
+        // The last column is not padded.
         out.push_str(cells[9]);
     };
 
@@ -172,7 +196,6 @@ fn print_offsets(group: &GroupDescription, rows: &[OffsetRow], verbose: bool) {
     for row in rows {
         let lag =
             row.committed.zip(row.end).map(|((offset, _), end)| end.to_wire() - offset.to_wire());
-        let [id, host, client] = &row.owner;
         line([
             &group.id,
             &row.topic,
@@ -181,9 +204,9 @@ fn print_offsets(group: &GroupDescription, rows: &[OffsetRow], verbose: bool) {
             &format_or_dash(row.committed.map(|(offset, _)| offset)),
             &format_or_dash(row.end),
             &format_or_dash(lag),
-            id,
-            host,
-            client,
+            &row.owner.member_id,
+            &row.owner.host,
+            &row.owner.client_id,
         ]);
     }
 

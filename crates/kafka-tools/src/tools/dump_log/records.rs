@@ -140,22 +140,7 @@ pub(super) fn dump(
     gaps: &mut Vec<(String, Vec<String>)>,
 ) -> ToolResult<()> {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    if name.ends_with(".log") {
-        print_line(&format!("Log starting offset: {}", parse_base_offset(path)?));
-    } else if name == "bootstrap.checkpoint" {
-        print_line("KRaft bootstrap snapshot");
-    } else {
-        let number = |text: Option<&str>| text.and_then(|text| text.parse::<u64>().ok());
-        let offset = number(name.get(..20));
-        let epoch = number(name.get(21..31));
-        let (Some(offset), Some(epoch)) = (offset, epoch) else {
-            return Err(uncaught_exception(
-                "java.lang.RuntimeException",
-                "invalid snapshot file name",
-            ));
-        };
-        print_line(&format!("Snapshot end offset: {offset}, epoch: {epoch}"));
-    }
+    print_file_header(path, name)?;
 
     let data = read_file(path)?;
     let data = data.slice(..options.max_bytes.map_or(data.len(), |max| max.min(data.len())));
@@ -167,10 +152,45 @@ pub(super) fn dump(
             printer.result = printer.print_batch(position, batch, valid);
         }
     });
-    let BatchPrinter { gaps: file_gaps, valid_bytes: valid, result, .. } = printer;
+    let BatchPrinter { gaps: file_gaps, valid_bytes, result, .. } = printer;
     result?;
 
-    let rest = data.get(valid..).unwrap_or_default();
+    let rest = data.get(valid_bytes..).unwrap_or_default();
+    check_trailing_batch_length(rest, path)?;
+    if !rest.is_empty() && options.max_bytes.is_none() {
+        print_line(&format!("Found {} invalid bytes at the end of {name}", rest.len()));
+    }
+    if !file_gaps.is_empty() {
+        gaps.push((absolute_path(path).display().to_string(), file_gaps));
+    }
+
+    Ok(())
+}
+
+fn print_file_header(path: &Path, name: &str) -> ToolResult<()> {
+    if name.ends_with(".log") {
+        print_line(&format!("Log starting offset: {}", parse_base_offset(path)?));
+    } else if name == "bootstrap.checkpoint" {
+        print_line("KRaft bootstrap snapshot");
+    } else {
+        // A snapshot is named OFFSET-EPOCH.checkpoint, with 20 and 10 digits.
+        let number = |text: Option<&str>| text.and_then(|text| text.parse::<u64>().ok());
+        let offset = number(name.get(..20));
+        let epoch = number(name.get(21..31));
+        let (Some(offset), Some(epoch)) = (offset, epoch) else {
+            return Err(uncaught_exception(
+                "java.lang.RuntimeException",
+                "invalid snapshot file name",
+            ));
+        };
+        print_line(&format!("Snapshot end offset: {offset}, epoch: {epoch}"));
+    }
+    Ok(())
+}
+
+/// Fails if the bytes after the last complete batch start with a batch header whose length is too small.
+fn check_trailing_batch_length(rest: &[u8], path: &Path) -> ToolResult<()> {
+    // The length is at bytes 8 to 12 of the header, and the magic byte is the 17th.
     if rest.len() >= 17
         && let Some(size) = rest.get(8..12).and_then(|size| size.first_chunk())
     {
@@ -186,14 +206,6 @@ pub(super) fn dump(
             ));
         }
     }
-
-    if !rest.is_empty() && options.max_bytes.is_none() {
-        print_line(&format!("Found {} invalid bytes at the end of {name}", rest.len()));
-    }
-    if !file_gaps.is_empty() {
-        gaps.push((absolute_path(path).display().to_string(), file_gaps));
-    }
-
     Ok(())
 }
 
@@ -366,38 +378,13 @@ impl RecordParser {
                 Ok((None, Some(text)))
             }
             Self::RemoteMetadata => {
-                let text = super::remote_metadata::format(record.value.clone().unwrap_or_default());
-                Ok((
-                    None,
-                    Some(text.unwrap_or_else(|error| {
-                        format!("Error at offset {}, skipping. {error}", record.offset.0)
-                    })),
-                ))
+                let value = record.value.clone().unwrap_or_default();
+                let text = super::remote_metadata::format(value).unwrap_or_else(|error| {
+                    format!("Error at offset {}, skipping. {error}", record.offset.0)
+                });
+                Ok((None, Some(text)))
             }
-            Self::Coordinator(messages) => {
-                let Some(key) = record.key.clone() else {
-                    let text = format!(
-                        "Failed to decode message at offset {} using the specified decoder \
-                         (message had a missing key)",
-                        record.offset.0
-                    );
-                    return Err(uncaught_exception("java.lang.RuntimeException", &text));
-                };
-                let offset = record.offset.0;
-                Ok(match decode_coordinator_record(messages, key, record.value.clone()) {
-                    Ok(Some((key, value))) => (Some(key), Some(value)),
-                    Ok(None) => {
-                        let key = record.key.as_deref().and_then(|key| key.first_chunk());
-                        let kind = key.map_or(-1, |kind| i16::from_be_bytes(*kind));
-                        let text =
-                            format!("Unknown record type {kind} at offset {offset}, skipping.");
-                        (Some(text), None)
-                    }
-                    Err(error) => {
-                        (Some(format!("Error at offset {offset}, skipping. {error}")), None)
-                    }
-                })
-            }
+            Self::Coordinator(schemas) => parse_coordinator_record(schemas, record),
         }
     }
 }
@@ -427,6 +414,27 @@ fn screaming_snake_case(name: &str) -> String {
         text.extend(letter.to_uppercase());
     }
     text
+}
+
+fn parse_coordinator_record(schemas: &'static Table, record: &Record) -> ToolResult<KeyAndPayload> {
+    let offset = record.offset.0;
+    let Some(key) = &record.key else {
+        let text = format!(
+            "Failed to decode message at offset {offset} using the specified decoder \
+             (message had a missing key)"
+        );
+        return Err(uncaught_exception("java.lang.RuntimeException", &text));
+    };
+
+    let notice = match decode_coordinator_record(schemas, key.clone(), record.value.clone()) {
+        Ok(Some((key, value))) => return Ok((Some(key), Some(value))),
+        Ok(None) => {
+            let kind = key.first_chunk().map_or(-1, |kind| i16::from_be_bytes(*kind));
+            format!("Unknown record type {kind} at offset {offset}, skipping.")
+        }
+        Err(error) => format!("Error at offset {offset}, skipping. {error}"),
+    };
+    Ok((Some(notice), None))
 }
 
 /// Decodes the key and value of a coordinator record; `None` if its type is unknown.

@@ -46,66 +46,38 @@ pub(super) fn build_tree(files: &MetadataFiles) -> Node {
     let last_offset = image.end().to_wire() - 1;
     let epoch = image.epoch();
     let time = format_utc(files.last_timestamp.0);
-    let topics = || image.topics().values();
-    let quotas = image.quotas().iter().map(|(entity, all)| {
-        (
-            entity_name(entity),
-            directory(all.iter().map(|(key, value)| (key, file(format_double(*value))))),
-        )
+
+    let brokers = image.brokers().iter().map(|(id, broker)| (id, broker_node(broker)));
+    let controllers =
+        image.controllers().iter().map(|(id, controller)| (id, controller_node(controller)));
+    let cluster = [("brokers", directory(brokers)), ("controllers", directory(controllers))];
+
+    let by_name = image.topics().values().map(|topic| (&topic.name, topic_node(topic)));
+    let by_id = image.topics().values().map(|topic| (topic.id, topic_node(topic)));
+    let topics = [("byName", directory(by_name)), ("byId", directory(by_id))];
+
+    let quotas = image.quotas().iter().map(|(entity, values)| {
+        let value_files = values.iter().map(|(key, value)| (key, file(format_double(*value))));
+        (entity_name(entity), directory(value_files))
     });
+    let next_producer_id = image.next_producer_id().map_or(-1, ProducerId::to_wire);
+    let acls = image.acls().iter().map(|(id, acl)| (id, acl_node(acl)));
+    let scram = [ScramMechanism::Sha256, ScramMechanism::Sha512]
+        .map(|mechanism| (mechanism.name(), scram_users_node(image, mechanism)));
+    let tokens =
+        image.delegation_tokens().iter().map(|(id, token)| (id, delegation_token_node(token)));
 
     let parts = [
         ("provenance", file(format!("offset {last_offset}, epoch {epoch}, time {time}"))),
         ("features", features_node(image)),
-        (
-            "cluster",
-            directory([
-                (
-                    "brokers",
-                    directory(image.brokers().iter().map(|(id, it)| (id, broker_node(it)))),
-                ),
-                (
-                    "controllers",
-                    directory(image.controllers().iter().map(|(id, it)| (id, controller_node(it)))),
-                ),
-            ]),
-        ),
-        (
-            "topics",
-            directory([
-                ("byName", directory(topics().map(|it| (&it.name, topic_node(it))))),
-                ("byId", directory(topics().map(|it| (it.id, topic_node(it))))),
-            ]),
-        ),
+        ("cluster", directory(cluster)),
+        ("topics", directory(topics)),
         ("configs", configs_node(image)),
         ("clientQuotas", directory(quotas)),
-        (
-            "producerIds",
-            directory([(
-                "nextProducerId",
-                file(image.next_producer_id().map_or(-1, ProducerId::to_wire)),
-            )]),
-        ),
-        (
-            "acls",
-            directory([(
-                "byId",
-                directory(image.acls().iter().map(|(id, it)| (id, acl_node(it)))),
-            )]),
-        ),
-        (
-            "scram",
-            directory(
-                [ScramMechanism::Sha256, ScramMechanism::Sha512]
-                    .map(|it| (it.name(), scram_users_node(image, it))),
-            ),
-        ),
-        (
-            "delegationToken",
-            directory(
-                image.delegation_tokens().iter().map(|(id, it)| (id, delegation_token_node(it))),
-            ),
-        ),
+        ("producerIds", directory([("nextProducerId", file(next_producer_id))])),
+        ("acls", directory([("byId", directory(acls))])),
+        ("scram", directory(scram)),
+        ("delegationToken", directory(tokens)),
     ];
 
     let local = [

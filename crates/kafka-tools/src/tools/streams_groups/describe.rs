@@ -60,38 +60,48 @@ fn print_members(streams: &StreamsGroup, verbose: bool) {
         column_width(group.members.iter().map(|it| &it.client_id)),
     ];
 
-    let row = |id: &str, epochs: [&str; 2], member: [&str; 3], rest: [&str; 3]| {
-        let first = match verbose {
-            true => {
-                format_row(&[id_width, 25, 15], &[id, epochs[0], epochs[1]])
-                    + &format_row(&[member_width, 15, 15], &member)
-            }
-            false => format_row(&[id_width, member_width], &[id, member[0]]),
+    let row = |cells: [&str; 9]| {
+        let [id, target_epoch, topology_epoch, member, protocol, epoch, process, client, tasks] =
+            cells;
+        let first = if verbose {
+            format_row(&[id_width, 25, 15], &[id, target_epoch, topology_epoch])
+                + &format_row(&[member_width, 15, 15], &[member, protocol, epoch])
+        } else {
+            format_row(&[id_width, member_width], &[id, member])
         };
-        print_line(&format!("{first} {}", format_row(&trailing_widths, &rest)));
+        let rest = format_row(&trailing_widths, &[process, client, tasks]);
+        print_line(&format!("{first} {rest}"));
     };
 
-    row(
+    row([
         "GROUP",
-        ["TARGET-ASSIGNMENT-EPOCH", "TOPOLOGY-EPOCH"],
-        ["MEMBER", "MEMBER-PROTOCOL", "MEMBER-EPOCH"],
-        ["PROCESS", "CLIENT-ID", "ASSIGNMENTS"],
-    );
+        "TARGET-ASSIGNMENT-EPOCH",
+        "TOPOLOGY-EPOCH",
+        "MEMBER",
+        "MEMBER-PROTOCOL",
+        "MEMBER-EPOCH",
+        "PROCESS",
+        "CLIENT-ID",
+        "ASSIGNMENTS",
+    ]);
+
+    let (_, target_epoch) = group.epochs.unwrap_or_default();
     for (member, details) in group.members.iter().zip(&streams.members) {
-        let tasks = format_task_assignment("", &details.tasks)
-            + &if verbose {
-                format_task_assignment("TARGET-", &details.target)
-            } else {
-                String::new()
-            };
-        let epochs = [group.epochs.unwrap_or_default().1, details.topology_epoch, details.epoch]
-            .map(|epoch| epoch.to_string());
-        row(
+        let mut tasks = format_task_assignment("", &details.tasks);
+        if verbose {
+            tasks += &format_task_assignment("TARGET-", &details.target);
+        }
+        row([
             &group.id,
-            [&epochs[0], &epochs[1]],
-            [&member.id, "streams", &epochs[2]],
-            [&details.process, &member.client_id, &tasks],
-        );
+            &target_epoch.to_string(),
+            &details.topology_epoch.to_string(),
+            &member.id,
+            "streams",
+            &details.epoch.to_string(),
+            &details.process,
+            &member.client_id,
+            &tasks,
+        ]);
     }
 }
 
