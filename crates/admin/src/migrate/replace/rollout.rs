@@ -74,7 +74,7 @@ impl Rollout {
                 interrupted.target == selection.target
                     && planned.iter().all(|step| step.node != interrupted.node)
             });
-            planned.truncate(count as usize - usize::from(has_finished));
+            planned.truncate((count as usize).saturating_sub(usize::from(has_finished)));
         }
 
         Self { selection, repair, planned, completed: 0 }
