@@ -28,7 +28,15 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         ],
     ),
     // Only the binary may depend on `kafka-tools` and `load`, so that cargo compiles them in parallel with the broker.
-    (TOOLS, &[&["cli-support"], &["admin"], &["cli"], &["kafka-tools", "load", "console", "devcluster"]]),
+    (
+        TOOLS,
+        &[
+            &["cli-support"],
+            &["admin"],
+            &["cli"],
+            &["kafka-tools", "load", "console", "devcluster"],
+        ],
+    ),
     ("binary", &[&["server"]]),
     (
         "development",
