@@ -10,6 +10,8 @@ use crate::source::{self, Source};
 const INDEX: &str = "docs/README.md";
 const INDEXED_DIRS: [&str; 6] =
     ["start", "concepts", "develop", "operate", "reference", "internals"];
+/// These directories have an index of their own.
+const SELF_INDEXED_DIRS: [&str; 2] = ["decisions", "formats"];
 
 pub(super) fn check(
     root: &Path,
@@ -99,20 +101,32 @@ fn check_named_pages(root: &Path, source: &Source, violations: &mut Vec<Violatio
 }
 
 fn check_index(root: &Path, violations: &mut Vec<Violation>) -> Result<()> {
-    let index = std::fs::read_to_string(root.join(INDEX))?;
-
     for page in source::list_files(&root.join("docs"), ".md")? {
-        let is_indexed = INDEXED_DIRS.iter().any(|dir| page.parent() == Some(Path::new(dir)));
+        let Some((index, link)) = index_and_link(&page) else { continue };
 
-        if is_indexed && !index.contains(&format!("]({})", page.display())) {
+        if !std::fs::read_to_string(root.join(&index))?.contains(&format!("]({link})")) {
             violations.push(Violation {
-                location: INDEX.into(),
-                problem: format!("{} is not listed", page.display()),
+                location: index,
+                problem: format!("{link} is not listed"),
                 advice: "add it to its section",
             });
         }
     }
     Ok(())
+}
+
+/// The index that must list `page`, which is relative to docs/, and the link that it would use.
+fn index_and_link(page: &Path) -> Option<(String, String)> {
+    let dir = page.parent()?.to_str()?;
+    let name = page.file_name()?.to_str()?;
+
+    if INDEXED_DIRS.contains(&dir) {
+        Some((INDEX.to_owned(), format!("{dir}/{name}")))
+    } else if SELF_INDEXED_DIRS.contains(&dir) && name != "README.md" {
+        Some((format!("docs/{dir}/README.md"), name.to_owned()))
+    } else {
+        None
+    }
 }
 
 #[cfg(test)]
@@ -133,6 +147,14 @@ mod tests {
         let mut found = Vec::new();
         check(root, &[Source::parse("a.rs", code.to_owned())], &mut found)?;
         Ok(found.into_iter().map(|violation| violation.problem).collect())
+    }
+
+    #[test]
+    fn design_decisions_are_listed_in_their_own_index() {
+        let expected = ("docs/decisions/README.md".to_owned(), "a.md".to_owned());
+
+        assert_eq!(index_and_link(Path::new("decisions/a.md")), Some(expected));
+        assert_eq!(index_and_link(Path::new("decisions/README.md")), None);
     }
 
     #[test]
