@@ -113,12 +113,12 @@ impl<C, W> Journal<C, W> {
         assert!(records.is_empty() == is_marker, "an append has records unless it is a marker");
 
         self.pushed += 1;
-        let before = (self.changes.len(), self.waiting.len());
+        let before = ItemCount { changes: self.changes.len(), waiting: self.waiting.len() };
         self.changes.extend(changes);
         self.waiting.extend(waiting);
         let count = ItemCount {
-            changes: self.changes.len() - before.0,
-            waiting: self.waiting.len() - before.1,
+            changes: self.changes.len() - before.changes,
+            waiting: self.waiting.len() - before.waiting,
         };
 
         let bytes = records.iter().map(Record::max_size).sum::<usize>();

@@ -322,22 +322,25 @@ pub(crate) fn find_batch_within<F: StorageFile>(
     end: u64,
     at_least: Offset,
 ) -> std::io::Result<Option<Range<u64>>> {
-    let limit = at_least.0.saturating_add(i32::MAX.unsigned_abs().into());
-    let mut start = starts.start;
-    while start < starts.end.min(end) {
-        let count = usize::try_from(starts.end - start).unwrap_or(usize::MAX).min(CHECK_CHUNK);
-        let len = usize::try_from(end - start).unwrap_or(usize::MAX).min(count + HEADER_LEN);
-        let mut window = vec![0; len];
-        let read = read_full(file, &mut window, start)?;
+    let offset_max = at_least.0.saturating_add(i32::MAX.unsigned_abs().into());
+    let mut window_start = starts.start;
+    while window_start < starts.end.min(end) {
+        // Each window covers one chunk of start positions, and the header that begins at the last of them.
+        let start_count =
+            usize::try_from(starts.end - window_start).unwrap_or(usize::MAX).min(CHECK_CHUNK);
+        let bytes_left = usize::try_from(end - window_start).unwrap_or(usize::MAX);
+        let mut window = vec![0; bytes_left.min(start_count + HEADER_LEN)];
+        let read = read_full(file, &mut window, window_start)?;
         window.truncate(read);
 
-        for at in 0..window.len().saturating_sub(HEADER_LEN - 1).min(count) {
+        let complete_headers = window.len().saturating_sub(HEADER_LEN - 1);
+        for at in 0..complete_headers.min(start_count) {
             let candidate = window.get(at..).unwrap_or_default();
             let Ok(header) = BatchHeader::parse(candidate) else { continue };
             let offset = header.base_offset.0;
-            let position = start + at as u64;
+            let position = window_start + at as u64;
             let fits = position + header.total_len() as u64 <= end;
-            if !fits || offset < at_least.0 || offset > limit {
+            if !fits || offset < at_least.0 || offset > offset_max {
                 continue;
             }
 
@@ -348,7 +351,7 @@ pub(crate) fn find_batch_within<F: StorageFile>(
             }
         }
 
-        start += CHECK_CHUNK as u64;
+        window_start += CHECK_CHUNK as u64;
     }
 
     Ok(None)

@@ -178,6 +178,7 @@ impl MetaProperties {
         let directory_id = take("directory.id").map(|id| id.parse::<Uuid>()).transpose();
         let directory_id = directory_id.map_err(|_| "invalid directory.id")?.map(DirectoryId);
 
+        // `is_from_zookeeper` looks for this key.
         if is_zookeeper {
             properties.insert("version".to_owned(), version);
         }

@@ -86,25 +86,23 @@ impl LogConfig {
 
         let mut batch = Batch::parse_checked(bytes)?;
         let codec = batch.header().compression()?;
-        let mut target = self
-            .compression
-            .filter(|target| target.codec != codec && !(batch.header().attributes.is_control()));
+        let is_control = batch.header().attributes.is_control();
+        let mut recompress_to =
+            if is_control { None } else { self.compression.filter(|target| target.codec != codec) };
 
         let mut max_timestamp = batch.header().max_timestamp;
         if origin == AppendOrigin::Client {
+            // This may renumber the records, and then sets `recompress_to`.
+            let checked = self.validate_client_batch(&mut batch, &mut recompress_to, now)?;
             // The client's header may have a wrong maximum timestamp.
-            max_timestamp = self.validate_client_batch(&mut batch, &mut target, now)?.max_timestamp;
+            max_timestamp = checked.max_timestamp;
         }
 
-        let batch = match target {
-            None => batch,
-            Some(target) => {
-                let recompressed = batch.recompress(target, &self.decompress_limits)?;
-                let recompressed = recompressed.map_err(AppendError::Recompress)?;
-                self.check_size(recompressed.bytes().len())?;
-                recompressed
-            }
-        };
+        if let Some(target) = recompress_to {
+            let recompressed = batch.recompress(target, &self.decompress_limits)?;
+            batch = recompressed.map_err(AppendError::Recompress)?;
+            self.check_size(batch.bytes().len())?;
+        }
 
         let size = batch.bytes().len();
         if size as u64 > self.segment_bytes {

@@ -349,50 +349,47 @@ impl<S: Storage> SegmentVerifier<'_, S> {
         let file = self.storage.open(&path)?;
         let mut walk = VerifyingScanner::new(&file, self.base, self.len);
         let mut max_timestamp = Timestamp(-1);
-        let mut is_intact = true;
         let mut end = self.base;
 
-        loop {
+        let is_intact = loop {
             let position = walk.position();
-            match walk.next()? {
-                None => break,
-                Some(Err(_))
-                    if self.is_preallocated_tail(&file, position, walk.next_offset())? =>
-                {
-                    verified.reserved += self.len - position;
-                    break;
-                }
+            let header = match walk.next()? {
+                None => break true,
+                Some(Ok(header)) => header,
                 Some(Err(error)) => {
-                    let problem =
-                        self.classify_corruption(&file, position, walk.next_offset(), error)?;
-                    verified.add_finding(path, position, problem);
-                    is_intact = false;
-                    break;
-                }
-                // The base offset is not covered by the checksum, so it can only be compared with
-                // the adjacent segments.
-                Some(Ok(header)) if self.next.is_some_and(|next| next < header.next_offset()) => {
-                    let error = BatchError::BaseOffset(header.base_offset.to_wire());
-                    verified.add_finding(path, position, Problem::Batch(error));
-                    is_intact = false;
-                    break;
-                }
-                Some(Ok(header)) => {
-                    end = header.next_offset();
-                    max_timestamp =
-                        max_timestamp.max(walk.with_corrected_max_timestamp(header).max_timestamp);
-                    self.check_epoch(&header, position, state, verified);
-                    indexes.check_batch(&header, position, max_timestamp);
-                    let abort = state.transactions.observe(&header, walk.batch());
-                    indexes.check_abort(&header, abort, self.next, self.has_complete_indexes());
-                    verified.batches += 1;
-                    verified.bytes += header.total_len() as u64;
-                    if pace(header.total_len()).is_break() {
-                        return Ok(ControlFlow::Break(()));
+                    let next_offset = walk.next_offset();
+                    if self.is_preallocated_tail(&file, position, next_offset)? {
+                        verified.reserved += self.len - position;
+                        break true;
                     }
+
+                    let problem = self.classify_corruption(&file, position, next_offset, error)?;
+                    verified.add_finding(path, position, problem);
+                    break false;
                 }
+            };
+
+            // The base offset is not covered by the checksum, so it can only be compared with the adjacent segments.
+            if self.next.is_some_and(|next| next < header.next_offset()) {
+                let error = BatchError::BaseOffset(header.base_offset.to_wire());
+                verified.add_finding(path, position, Problem::Batch(error));
+                break false;
             }
-        }
+
+            end = header.next_offset();
+            max_timestamp =
+                max_timestamp.max(walk.with_corrected_max_timestamp(header).max_timestamp);
+            self.check_epoch(&header, position, state, verified);
+            indexes.check_batch(&header, position, max_timestamp);
+            let abort = state.transactions.observe(&header, walk.batch());
+            indexes.check_abort(&header, abort, self.next, self.has_complete_indexes());
+
+            verified.batches += 1;
+            verified.bytes += header.total_len() as u64;
+            if pace(header.total_len()).is_break() {
+                return Ok(ControlFlow::Break(()));
+            }
+        };
 
         if !is_intact {
             verified.first_corrupt_offset.get_or_insert(end);
@@ -519,31 +516,37 @@ impl IndexVerifier {
         is_complete: bool,
     ) {
         let last = header.last_offset();
-        let before = self.aborted.next;
+        let first_unchecked = self.aborted.next;
 
         // Another producer's transactional batch must not start below the last stable offset of the preceding abort.
-        let previous = before.checked_sub(1).and_then(|at| *self.aborted.entries.get(at)?);
-        let is_below = |txn: AbortedTransaction| {
-            header.base_offset < txn.last_stable_offset
-                && header.producer_id != Some(txn.producer_id)
-        };
         let is_data = header.attributes.is_transactional() && !header.attributes.is_control();
-        if is_data && previous.is_some_and(is_below) {
-            self.aborted.first_error.get_or_insert((before - 1, "last stable offset is too high"));
+        if is_data
+            && let Some(at) = first_unchecked.checked_sub(1)
+            && let Some(Some(previous)) = self.aborted.entries.get(at)
+            && header.base_offset < previous.last_stable_offset
+            && header.producer_id != Some(previous.producer_id)
+        {
+            self.aborted.first_error.get_or_insert((at, "last stable offset is too high"));
         }
 
-        let matches = |txn: &AbortedTransaction| {
+        self.aborted.check_entries(|txn| {
+            if last < txn.last_offset {
+                return None;
+            }
+
             // A Kafka follower computes the last stable offset after the whole fetch, so it may be beyond the marker.
-            txn.last_offset == last
+            let is_valid = txn.last_offset == last
                 && next_base.is_none_or(|base| txn.last_stable_offset <= base)
-                && abort.as_ref().is_some_and(|abort| abort.matches(txn))
-        };
-        self.aborted.check_entries(|txn| (txn.last_offset <= last).then(|| matches(txn)));
-        if is_complete
-            && self.aborted.next == before
-            && abort.is_some_and(|abort| abort.has_records())
-        {
-            self.aborted.first_error.get_or_insert((before, "no entry for an aborted transaction"));
+                && abort.as_ref().is_some_and(|abort| abort.matches(txn));
+            Some(is_valid)
+        });
+
+        let has_entry = self.aborted.next != first_unchecked;
+        let needs_entry = is_complete && abort.is_some_and(|abort| abort.has_records());
+        if needs_entry && !has_entry {
+            self.aborted
+                .first_error
+                .get_or_insert((first_unchecked, "no entry for an aborted transaction"));
         }
     }
 

@@ -8,6 +8,7 @@ use raft::StateRole;
 
 use crate::ids::{RaftId, ReplicaKey};
 use crate::io::Now;
+use crate::lead::LeaderState;
 use crate::quorum::Quorum;
 use crate::voters::VoterSet;
 
@@ -130,33 +131,22 @@ impl Quorum {
     pub fn describe(&self, now: Now) -> Option<QuorumView> {
         let leading = self.leading.as_ref()?;
         let wall = |at: MonoTime| now.wall.minus(now.mono.since(at));
-        let peer = |key, id: RaftId| {
-            let peer_state = leading.peers.get(&id);
-            let matched = match peer_state {
-                Some(_) => self.raw.raft.prs().get(id.to_wire()).map(|progress| progress.matched),
-                None => None,
-            };
-            ReplicaView {
-                key,
-                end: matched.and_then(|index| self.raw.store().end_offset_after(index)),
-                last_fetch: peer_state.map(|peer| wall(peer.last_response)),
-                last_caught_up: peer_state.and_then(|peer| peer.last_caught_up).map(wall),
-            }
-        };
 
         let voters = self.voters.keys().map(|key| {
             let id = self.state.ids.find(key).expect("every voter has a raft id");
-            if id == self.local_id {
-                let now = Some(now.wall);
-                let end = Some(leading.next_offset);
-                return ReplicaView { key, end, last_fetch: now, last_caught_up: now };
+            if id != self.local_id {
+                return self.describe_peer(leading, key, id, now);
             }
-            peer(key, id)
+
+            let end = Some(leading.next_offset);
+            ReplicaView { key, end, last_fetch: Some(now.wall), last_caught_up: Some(now.wall) }
         });
 
         let conf = self.raw.raft.prs().conf().to_conf_state();
         let learner_ids = conf.get_learners().iter().copied().filter_map(RaftId::from_wire);
-        let learners = learner_ids.filter_map(|id| Some(peer(self.peer_key(id)?, id))).collect();
+        let learners = learner_ids
+            .filter_map(|id| Some(self.describe_peer(leading, self.peer_key(id)?, id, now)))
+            .collect();
 
         let live = self.observers.seen.iter();
         let live =
@@ -175,6 +165,28 @@ impl Quorum {
             voters: voters.collect(),
             observers: merge_observers(learners, observers),
         })
+    }
+
+    /// Describes another voter, or a learner. Its progress is unknown until the leader has a state for it.
+    fn describe_peer(
+        &self,
+        leading: &LeaderState,
+        key: ReplicaKey,
+        id: RaftId,
+        now: Now,
+    ) -> ReplicaView {
+        let Some(peer) = leading.peers.get(&id) else {
+            return ReplicaView { key, end: None, last_fetch: None, last_caught_up: None };
+        };
+
+        let wall = |at: MonoTime| now.wall.minus(now.mono.since(at));
+        let progress = self.raw.raft.prs().get(id.to_wire());
+        ReplicaView {
+            key,
+            end: progress.and_then(|progress| self.raw.store().end_offset_after(progress.matched)),
+            last_fetch: Some(wall(peer.last_response)),
+            last_caught_up: peer.last_caught_up.map(wall),
+        }
     }
 
     /// Returns statistics for metrics.

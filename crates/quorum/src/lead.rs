@@ -338,8 +338,11 @@ impl Quorum {
             return Err(VoterChangeError::Busy);
         }
 
-        let dynamic = self.control.kraft_version == KRaftVersion::Dynamic;
-        if dynamic == matches!(change, VoterChange::Upgrade(_)) {
+        // A static quorum accepts only the upgrade, and a dynamic one everything else.
+        let is_dynamic = self.control.kraft_version == KRaftVersion::Dynamic;
+        let is_upgrade = matches!(change, VoterChange::Upgrade(_));
+        let is_allowed = if is_dynamic { !is_upgrade } else { is_upgrade };
+        if !is_allowed {
             return Err(VoterChangeError::Static);
         }
 

@@ -194,12 +194,13 @@ impl Observer {
             return Ok(ObserverAction::Pause);
         };
 
-        let leader_unchanged =
-            self.leader.replace(leader) == Some(leader) && request_epoch == response.epoch;
+        let leader_unchanged = self.leader == Some(leader) && request_epoch == response.epoch;
+        self.leader = Some(leader);
 
         match response.news {
             // A newly elected leader that is not serving yet also responds this way.
             FetchOutcome::NotLeader if leader_unchanged => Ok(ObserverAction::Pause),
+            // The response names another leader or epoch, so fetch again without a pause.
             FetchOutcome::NotLeader => Ok(ObserverAction::Append(Vec::new())),
             // Release 0.1.2 can offer its previous snapshot while it trims its log. That would undo committed records.
             FetchOutcome::Snapshot(id)

@@ -236,11 +236,14 @@ pub(crate) fn open(
     let state = disk.state.as_ref().map(StateFile::decode).transpose()?;
     let wal = disk.wal.as_ref().filter(|wal| !wal.is_empty()).map(read_wal).transpose()?;
 
+    // The state file is written before the write-ahead log of its generation, so it cannot be absent or older.
+    if let Some(wal) = &wal
+        && state.as_ref().is_none_or(|state| state.generation < wal.generation)
+    {
+        return Err(OpenError::StateMissing);
+    }
+
     let mut opened = match state {
-        None if wal.is_some() => return Err(OpenError::StateMissing),
-        Some(state) if wal.as_ref().is_some_and(|wal| wal.generation > state.generation) => {
-            return Err(OpenError::StateMissing);
-        }
         None => open_without_state_file(disk, quorum_state.as_ref(), own, &voters_from)?,
         Some(state) => {
             let epoch = quorum_state.as_ref().map(|state| state.epoch);
@@ -353,8 +356,8 @@ fn adopt_directory(
     voters_from: &dyn Fn(&ControlState) -> VoterSet,
     evidence: String,
 ) -> Result<OpenedState, OpenError> {
-    let ahead = disk.snapshots_beyond_log().first().copied();
-    let control = ahead.map_or(&disk.control, |(_, control)| control);
+    let newest_snapshot = disk.snapshots_beyond_log().first().copied();
+    let control = newest_snapshot.map_or(&disk.control, |(_, control)| control);
     let voters = voters_from(control);
     if !voters.is_only_voter(own) {
         // A broker of a static quorum that has been added to `controller.quorum.voters`.
@@ -365,19 +368,18 @@ fn adopt_directory(
         return Err(OpenError::Adopt { evidence });
     }
 
-    let install = ahead.map(|(id, _)| id);
+    let install = newest_snapshot.map(|(id, _)| id);
     let end = install.map_or(disk.log.end, |id| id.end);
     let epoch = disk.log.last_epoch.max(install.map(|id| id.epoch));
-    let voted = quorum_state.map(|state| state.epoch);
-    let newest = epoch.max(voted).map_or(0, |epoch| u64::from(epoch.0));
     let last_term = epoch.map_or(0, |epoch| u64::from(epoch.0));
+    let election_term = quorum_state.map_or(0, |state| u64::from(state.epoch.0));
 
     // The new generation invalidates the old write-ahead log. The trim point never moves backwards.
     let index = old.trimmed.index.max(end.0);
     let trimmed = LogPoint { index, term: last_term, end, epoch };
     let state = StateFile {
         generation: old.generation + 1,
-        term: newest.max(old.term),
+        term: old.term.max(last_term).max(election_term),
         vote: None,
         trimmed,
         ..old

@@ -298,8 +298,9 @@ impl PeerMessage {
             let metadata = snapshot.mut_metadata();
             metadata.index = offered.index;
             metadata.term = offered.term;
-            let receiver = (!offered.voters.contains(&self.to)).then_some(self.to);
-            let learners: Vec<u64> = receiver.into_iter().collect();
+            // Raft ignores a snapshot whose configuration lacks the receiver.
+            let learners =
+                if offered.voters.contains(&self.to) { Vec::new() } else { vec![self.to] };
             metadata.set_conf_state(ConfState::from((offered.voters.clone(), learners)));
             message.set_snapshot(snapshot);
         }

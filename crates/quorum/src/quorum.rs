@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_types::{LeaderEpoch, MonoTime, NodeId, Offset};
 use raft::eraftpb::{ConfChange, ConfChangeType, HardState};
-use raft::{Config, RawNode, StateRole};
+use raft::{Config, INVALID_ID, RawNode, StateRole};
 
 use crate::control::ControlState;
 use crate::describe::Observers;
@@ -207,7 +207,8 @@ impl Quorum {
         now: Now,
     ) -> Self {
         let mut state = opened.state;
-        let changed = state.own.replace(own) != Some(own);
+        let is_own_id_new = state.own != Some(own);
+        state.own = Some(own);
         let wal_bytes = opened.entries.iter().map(|entry| entry.batch.len()).sum();
 
         let mut outputs = VecDeque::new();
@@ -222,7 +223,7 @@ impl Quorum {
             local_id: own,
             raw,
             now,
-            dirty: DirtyFiles { state: opened.write_state || changed, wal: opened.write_wal },
+            dirty: DirtyFiles { state: opened.write_state || is_own_id_new, wal: opened.write_wal },
             state,
             quorum_state: None,
             last_write: opened.last_write,
@@ -362,17 +363,30 @@ impl Quorum {
             raft.election_elapsed += 1;
             if raft.election_elapsed >= self.timing.follower_ticks {
                 let term = raft.term;
-                raft.become_follower(term, 0);
+                raft.become_follower(term, INVALID_ID);
             }
             return;
         }
 
+        let timeout = self.next_election_timeout();
+        if timeout.is_some_and(|timeout| self.raw.raft.election_elapsed + 1 >= timeout) {
+            self.trigger_election();
+        }
+
+        self.raw.tick();
+        self.tick_leader();
+    }
+
+    /// The election timeout that applies to this tick, in ticks; `None` on the leader. Uses up one of a candidate's
+    /// fast retries.
+    fn next_election_timeout(&mut self) -> Option<usize> {
+        let raft = &self.raw.raft;
         let jitter = self.timing.jitter;
-        let timeout = match raft.state {
+        match raft.state {
             StateRole::Leader => None,
             // Followers rarely time out in the same tick, so a small jitter is enough. A larger one would delay the
             // election.
-            StateRole::Follower if raft.leader_id != 0 => {
+            StateRole::Follower if raft.leader_id != INVALID_ID => {
                 Some(self.timing.follower_ticks + jitter / FOLLOWER_JITTER_DIVISOR)
             }
             // The leader's process has exited and the random delay has passed, so start an election now. This arm does
@@ -386,22 +400,21 @@ impl Quorum {
             StateRole::Follower | StateRole::Candidate | StateRole::PreCandidate => {
                 Some(self.timing.election_ticks(raft.term) + jitter)
             }
-        };
-
-        if timeout.is_some_and(|timeout| raft.election_elapsed + 1 >= timeout) {
-            // Raft's own timeout is fixed at `election_trigger_ticks`; make the tick below reach it.
-            raft.election_elapsed = self.timing.election_trigger_ticks - 1;
-            self.timing.leader_lost_in_term = None;
-            self.timing.resample_jitter();
-            if self.timing.fast_retries > 0 {
-                let backoff = self.config.election_backoff_max / LEADER_LOST_BACKOFF_DIVISOR;
-                let wait = backoff + self.timing.random_fraction(backoff);
-                self.timing.deadline = Some(self.now.mono.after(wait));
-            }
         }
+    }
 
-        self.raw.tick();
-        self.tick_leader();
+    /// Makes raft's next tick start an election, and schedules a fast retry if any are left.
+    fn trigger_election(&mut self) {
+        // Raft's own timeout is fixed at `election_trigger_ticks`.
+        self.raw.raft.election_elapsed = self.timing.election_trigger_ticks - 1;
+        self.timing.leader_lost_in_term = None;
+        self.timing.resample_jitter();
+
+        if self.timing.fast_retries > 0 {
+            let backoff = self.config.election_backoff_max / LEADER_LOST_BACKOFF_DIVISOR;
+            let wait = backoff + self.timing.random_fraction(backoff);
+            self.timing.deadline = Some(self.now.mono.after(wait));
+        }
     }
 
     // Handles any change of raft's role or leader, and starts or stops the timer. Call it whenever they may change.
@@ -410,12 +423,14 @@ impl Quorum {
         let term = raft.term;
         let leader = raft.leader_id;
         let is_leader = raft.state == StateRole::Leader;
+        let has_leader = leader != INVALID_ID;
 
-        if leader != 0 {
+        if has_leader {
             self.timing.last_term_with_leader = term;
             self.timing.leader_lost_in_term = None;
-            if std::mem::take(&mut self.timing.fast_retries) > 0 {
+            if self.timing.fast_retries > 0 {
                 // Return to regular ticks.
+                self.timing.fast_retries = 0;
                 self.timing.deadline = None;
             }
         }
@@ -426,7 +441,8 @@ impl Quorum {
         }
 
         if self.reported_leader != (term, leader) {
-            assert!(self.reported_leader.0 <= term, "the epoch must not decrease");
+            let (reported_term, _) = self.reported_leader;
+            assert!(reported_term <= term, "the epoch must not decrease");
             self.reported_leader = (term, leader);
             let leader = RaftId::from_wire(leader).and_then(|id| self.peer_key(id));
             let leader = leader.map(|key| key.node);
@@ -437,16 +453,22 @@ impl Quorum {
             self.start_leading();
         }
 
-        let raft = &self.raw.raft;
-        let conf = raft.prs().conf();
-        let has_peers = raft.prs().iter().any(|(id, _)| *id != self.local_id.to_wire());
-        let is_voter = conf.voters().contains(self.local_id.to_wire());
-        let needs_timer = if is_leader { has_peers } else { is_voter || leader != 0 };
-        self.timing.deadline = match self.timing.deadline {
-            _ if !needs_timer => None,
-            Some(deadline) => Some(deadline),
-            None => Some(self.now.mono.after(self.timing.tick)),
-        };
+        self.update_tick_timer(is_leader, has_leader);
+    }
+
+    /// Keeps the timer running only while there is something to time: heartbeats to peers, an election, or the leader's
+    /// silence.
+    fn update_tick_timer(&mut self, is_leader: bool, has_leader: bool) {
+        let progress = self.raw.raft.prs();
+        let has_peers = progress.iter().any(|(id, _)| *id != self.local_id.to_wire());
+        let is_voter = progress.conf().voters().contains(self.local_id.to_wire());
+        let needs_timer = if is_leader { has_peers } else { is_voter || has_leader };
+
+        if !needs_timer {
+            self.timing.deadline = None;
+        } else if self.timing.deadline.is_none() {
+            self.timing.deadline = Some(self.now.mono.after(self.timing.tick));
+        }
     }
 
     /// Sets raft's voters to exactly the committed voter set. Applying only the logged change is not enough: a new

@@ -29,7 +29,7 @@ pub(crate) struct InFlightWrites {
 }
 
 impl Quorum {
-    /// Handles raft's next `Ready`; returns whether there was one.
+    /// Handles raft's next `Ready`, or else writes the dirty files; returns whether it did either.
     pub(crate) fn process_next_ready(&mut self) -> bool {
         if self.in_flight.is_some() {
             return false;
@@ -97,7 +97,7 @@ impl Quorum {
         if std::mem::take(&mut self.dirty.wal) {
             let all: Vec<LogEntry> = self.raw.store().entries().cloned().collect();
             // Writes are numbered from 1 in each file, so that a reader can infer the number of a corrupt write.
-            self.last_write = u64::from(!all.is_empty());
+            self.last_write = if all.is_empty() { 0 } else { 1 };
             let body = encode_wal_write(self.last_write, &all);
             self.wal_bytes = body.len();
             self.retained_wal_bytes = body.len();
@@ -119,10 +119,11 @@ impl Quorum {
         }
 
         let persist = self.push_persist(writes);
-        let installing = self.raw.raft.raft_log.applied < self.state.trimmed.index;
-        let installing = installing.then_some(self.state.trimmed.index);
-        self.in_flight =
-            Some(InFlightWrites { persist, ready, installing_index: installing, held_messages });
+        // While a snapshot is being installed, the trim point is past the applied entries.
+        let trimmed_index = self.state.trimmed.index;
+        let installing_index =
+            (self.raw.raft.raft_log.applied < trimmed_index).then_some(trimmed_index);
+        self.in_flight = Some(InFlightWrites { persist, ready, installing_index, held_messages });
     }
 
     fn changed_quorum_state(&self) -> Option<QuorumState> {

@@ -253,6 +253,7 @@ impl Quorum {
     ) -> Result<(), PeerError> {
         let offered = message.snapshot.as_ref().ok_or(PeerError::Field("snapshot"))?;
         let id = offered.id()?;
+        // The table is only validated here.
         offered.id_table()?;
         if offered.voters.is_empty() || offered.term == 0 || offered.term > message.term {
             return Err(PeerError::Field("snapshot"));

@@ -128,14 +128,14 @@ impl Standby {
 
         self.contact = LeaderContact::Named;
         if matches!(response.news, FetchOutcome::NotLeader) {
-            let is_news = previous != (response.epoch, Some(leader));
-            return Ok(if is_news {
-                ObserverAction::Append(Vec::new())
-            } else {
-                ObserverAction::Pause
-            });
+            // If the response names another leader or epoch, fetch again without a pause.
+            if previous != (response.epoch, Some(leader)) {
+                return Ok(ObserverAction::Append(Vec::new()));
+            }
+            return Ok(ObserverAction::Pause);
         }
 
+        // The leader sends records only if this log matches its own. Only then does its high watermark apply here.
         let is_matching = matches!(response.news, FetchOutcome::Records(_));
         let action = self.replicate(end, leader, response.news)?;
 

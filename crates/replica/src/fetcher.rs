@@ -147,25 +147,15 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
         now: MonoTime,
         mut position: impl FnMut(K) -> Option<Position>,
     ) -> Option<FetchPlan<K>> {
-        let resumed: Vec<K> =
-            self.paused.iter().filter(|(_, until)| **until <= now).map(|(key, _)| *key).collect();
-        for key in resumed {
-            self.paused.remove(&key);
-            self.moved.insert(key);
-        }
+        self.resume_paused(now);
 
-        let full = self.session_epoch == 0;
-        if full {
+        let opens_session = self.session_epoch == 0;
+        if opens_session {
             self.sent.clear();
             self.moved = self.followed.clone();
         }
 
-        let mut forget: Vec<K> = std::mem::take(&mut self.to_forget).into_iter().collect();
-        forget.retain(|key| {
-            let is_removed = !self.followed.contains(key) || self.paused.contains_key(key);
-            is_removed && self.sent.remove(key).is_some()
-        });
-
+        let mut forget = self.remove_stopped_from_session();
         let mut fetch = Vec::new();
         for key in std::mem::take(&mut self.moved) {
             debug_assert!(self.followed.contains(&key), "only followed partitions may be fetched");
@@ -179,7 +169,10 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
                 }
                 continue;
             };
-            if self.sent.insert(key, at) != Some(at) {
+
+            // The leader remembers the last position, so only a new one is sent.
+            let last_sent = self.sent.insert(key, at);
+            if last_sent != Some(at) {
                 fetch.push(key);
             }
         }
@@ -201,6 +194,25 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
             fetch,
             forget,
         })
+    }
+
+    /// Resumes the partitions whose pause has ended.
+    fn resume_paused(&mut self, now: MonoTime) {
+        for (key, _) in self.paused.extract_if(.., |_, until| *until <= now) {
+            self.moved.insert(key);
+        }
+    }
+
+    /// Removes from the session the partitions that are still paused or no longer followed, and returns them.
+    fn remove_stopped_from_session(&mut self) -> Vec<K> {
+        let mut removed = Vec::new();
+        for key in std::mem::take(&mut self.to_forget) {
+            let is_stopped = !self.followed.contains(&key) || self.paused.contains_key(&key);
+            if is_stopped && self.sent.remove(&key).is_some() {
+                removed.push(key);
+            }
+        }
+        removed
     }
 
     /// Records the session id from the leader's response, which is 0 if there is no session.

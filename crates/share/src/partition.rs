@@ -303,16 +303,7 @@ impl SharePartition {
         acks: &[(Range<Offset>, Ack)],
     ) -> Result<Revision, ShareError> {
         for (offsets, ack) in acks {
-            if self.spans.end < offsets.end && self.spans.len() > 0 {
-                return Err(ShareError::NeverDelivered);
-            }
-            let mut spans = self.spans.overlapping(offsets.clone());
-            if self.spans.end < offsets.end || !spans.all(|span| span.is_held_by(member)) {
-                return Err(ShareError::NotHeld);
-            }
-            if *ack == Ack::Renew && !rules.renews {
-                return Err(ShareError::NoRenewals);
-            }
+            self.check_acknowledgement(rules, member, offsets, *ack)?;
         }
 
         let changed = Revision(self.revision.0 + 1);
@@ -347,8 +338,34 @@ impl SharePartition {
             }
         }
 
+        // Move the start offset past the records that are now complete.
         self.spans.advance_start(self.spans.start);
         Ok(self.revision)
+    }
+
+    /// Checks that `member` may apply `ack` to all of `offsets`.
+    fn check_acknowledgement(
+        &self,
+        rules: &SharePartitionConfig,
+        member: &Member,
+        offsets: &Range<Offset>,
+        ack: Ack,
+    ) -> Result<(), ShareError> {
+        if self.spans.end < offsets.end {
+            let has_in_flight = self.spans.len() > 0;
+            return Err(if has_in_flight {
+                ShareError::NeverDelivered
+            } else {
+                ShareError::NotHeld
+            });
+        }
+        if !self.spans.overlapping(offsets.clone()).all(|span| span.is_held_by(member)) {
+            return Err(ShareError::NotHeld);
+        }
+        if ack == Ack::Renew && !rules.renews {
+            return Err(ShareError::NoRenewals);
+        }
+        Ok(())
     }
 
     /// Releases the records of a member whose session has ended. Returns the revision that includes the release.

@@ -122,6 +122,7 @@ impl ShareShard {
         }
     }
 
+    /// Returns the state to respond with, which is empty unless the request reads it, and the change to write, if any.
     fn process_request(
         &self,
         now: Now,
@@ -130,19 +131,15 @@ impl ShareShard {
     ) -> Result<(PersistedState, Option<Change>), ShareError> {
         let entry = self.entries.get(key);
         let current = entry.map(|entry| &entry.snapshot.stored);
-        let check_state_epoch = |epoch: Option<StateEpoch>| match epoch.zip(current) {
-            Some((epoch, current)) if epoch < current.state_epoch => Err(ShareError::FencedState),
-            _ => Ok(()),
-        };
 
         Ok(match request {
             StateRequest::Initialize(epoch, start) => {
-                check_state_epoch(epoch)?;
-                let state_epoch = epoch.or_else(|| Some(current?.state_epoch)).unwrap_or_default();
+                check_state_epoch(current, epoch)?;
+                let current_epoch = current.map(|current| current.state_epoch);
+                let state_epoch = epoch.or(current_epoch).unwrap_or_default();
 
                 // A retried Initialize may arrive after deliveries have begun, and must not reset their state.
-                let is_retry = start.is_none()
-                    && current.is_some_and(|current| current.state_epoch == state_epoch);
+                let is_retry = start.is_none() && current_epoch == Some(state_epoch);
 
                 let records = Update { start, complete: start.map(|_| 0), batches: Vec::new() };
                 let leader_epoch = current.map(|current| current.leader_epoch).unwrap_or_default();
@@ -167,7 +164,7 @@ impl ShareShard {
             }
             StateRequest::Write(epoch, leader, mut update) => {
                 let entry = check_leader_epoch(entry, leader)?;
-                check_state_epoch(epoch)?;
+                check_state_epoch(current, epoch)?;
                 let stored = &entry.snapshot.stored;
 
                 // A delayed update may arrive after a newer one, and must not move the start offset backwards.
@@ -300,6 +297,17 @@ impl ShareShard {
             let renewed = Snapshot { epoch: old.epoch.wrapping_add(1), written: now.wall, ..old };
             self.append(key, Change::Snapshot(renewed));
         }
+    }
+}
+
+/// Fails if the request has a state epoch that is older than the stored one.
+fn check_state_epoch(
+    current: Option<&PersistedState>,
+    epoch: Option<StateEpoch>,
+) -> Result<(), ShareError> {
+    match epoch.zip(current) {
+        Some((epoch, current)) if epoch < current.state_epoch => Err(ShareError::FencedState),
+        _ => Ok(()),
     }
 }
 

@@ -143,34 +143,35 @@ impl Download {
     /// Downloads, decodes and verifies the data.
     pub async fn run(self, store: &impl ObjectStore) -> Downloaded {
         let Self { key, objects, target, key_ring, .. } = self;
-        let fetched: Result<_, StoreError> = match &target {
+        let failed = |error| Downloaded { key, result: Err(ReadError::Store(error)), bytes: 0 };
+
+        let (bytes, decoded) = match &target {
             Target::Block(block) => {
-                let stored = store.get(&objects.log(), Some(block.stored.clone())).await;
-                stored.map(|stored| {
-                    (
-                        stored.len(),
-                        block.decode(stored).map(Cached::Block).map_err(DecodeFailure::Corrupt),
-                    )
-                })
+                let stored = match store.get(&objects.log(), Some(block.stored.clone())).await {
+                    Ok(stored) => stored,
+                    Err(error) => return failed(error),
+                };
+
+                let bytes = stored.len();
+                (bytes, block.decode(stored).map(Cached::Block).map_err(DecodeFailure::Corrupt))
             }
             Target::Info(segment) => {
-                let keys = (objects.manifest(), objects.indexes());
+                let manifest_key = objects.manifest();
+                let indexes_key = objects.indexes();
                 let both = futures_util::future::try_join(
-                    store.get(&keys.0, None),
-                    store.get(&keys.1, None),
+                    store.get(&manifest_key, None),
+                    store.get(&indexes_key, None),
                 );
-                both.await.map(|(manifest, indexes)| {
-                    let info =
-                        SegmentInfo::decode(segment, &manifest, &indexes, key_ring.as_deref());
-                    (manifest.len() + indexes.len(), info.map(|info| Cached::Info(Arc::new(info))))
-                })
+                let (manifest, indexes) = match both.await {
+                    Ok(both) => both,
+                    Err(error) => return failed(error),
+                };
+
+                let info = SegmentInfo::decode(segment, &manifest, &indexes, key_ring.as_deref());
+                (manifest.len() + indexes.len(), info.map(|info| Cached::Info(Arc::new(info))))
             }
         };
 
-        let (bytes, result) = match fetched {
-            Ok((bytes, decoded)) => (bytes, decoded.map_err(|failure| failure.of(&objects))),
-            Err(error) => (0, Err(ReadError::Store(error))),
-        };
-        Downloaded { key, result, bytes }
+        Downloaded { key, result: decoded.map_err(|failure| failure.of(&objects)), bytes }
     }
 }

@@ -154,6 +154,7 @@ impl SourcePartition {
         // Generations are visited newest first, and each narrows the offsets that older ones supply to `floor..limit`.
         let mut limit = Offset(u64::MAX);
         let mut floor = Offset::ZERO;
+        // `self.states` is refilled below, so that it keeps only the states that this scan uses.
         let mut known_states = std::mem::take(&mut self.states);
 
         // One topic has several directories if the key prefix was changed.
@@ -196,7 +197,10 @@ impl SourcePartition {
             // It does not delete their objects, but its checkpoint starts at its log start offset.
             floor = floor.max(lineage.start());
 
-            end_state.get_or_insert_with(|| state.clone().into_imported(IMPORTED_EPOCH));
+            // The import ends with the newest generation that has segments.
+            if end_state.is_none() {
+                end_state = Some(state.clone().into_imported(IMPORTED_EPOCH));
+            }
             self.states.insert(last.id, state);
         }
 
@@ -415,17 +419,25 @@ impl Import {
         let finished: BTreeSet<_> =
             known.iter().filter(|it| it.is_finished()).map(|it| it.id).collect();
         let wanted: BTreeSet<_> = self.segments.iter().map(|it| it.id).collect();
-        let added = self.segments.iter().filter(is_live).filter(|it| !finished.contains(&it.id));
-        let removed =
-            known.iter().filter(is_live).filter(|it| it.is_imported() && !wanted.contains(&it.id));
 
-        let added = added
-            .map(|it| [Event::CopyStarted(it.clone()), update(it, SegmentState::CopyFinished)]);
-        let removed = removed.map(|it| {
-            [SegmentState::DeleteStarted, SegmentState::DeleteFinished]
-                .map(|state| update(it, state))
-        });
-        let events: Vec<_> = added.chain(removed).collect();
+        // Each segment has a pair of events, which are committed together.
+        let mut events = Vec::new();
+        for segment in self.segments.iter().filter(is_live) {
+            if !finished.contains(&segment.id) {
+                events.push([
+                    Event::CopyStarted(segment.clone()),
+                    update(segment, SegmentState::CopyFinished),
+                ]);
+            }
+        }
+        for segment in known.iter().filter(is_live) {
+            if segment.is_imported() && !wanted.contains(&segment.id) {
+                events.push([
+                    update(segment, SegmentState::DeleteStarted),
+                    update(segment, SegmentState::DeleteFinished),
+                ]);
+            }
+        }
 
         for batch in events.chunks(SEGMENTS_PER_COMMIT) {
             metadata.commit(partition, batch.as_flattened()).await?;

@@ -77,6 +77,7 @@ pub async fn copy_segment_before<S: Storage>(
         Ok(stored_bytes) => {
             segment.custom_metadata = layout.custom_metadata(&keys, stored_bytes);
             let mut finished = vec![Event::update(&segment, SegmentState::CopyFinished)];
+            // Kafka's catalog would replace `next` with this shorter segment; finishing `next` again restores it.
             if let Some(next) = next.filter(|next| segment.displaces(next)) {
                 finished.push(Event::update(next, SegmentState::CopyFinished));
             }

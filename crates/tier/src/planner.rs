@@ -241,6 +241,8 @@ impl Planner {
         if policy.mode == Mode::Enabled {
             plan_copy(&mut plan, view, copied_to, &leader, policy, now);
         }
+
+        // The planned copy must not displace the remote segment that follows it.
         let planned = view.closed.iter().find(|it| Some(it.offsets.start) == plan.copy);
         let next = planned.and_then(|it| segments.locate(it.offsets.end, &log.lineage));
         plan.after_copy = next.filter(Extent::is_complete).map(|it| it.segment.clone());
@@ -266,7 +268,8 @@ impl Planner {
         self.was_disabled = policy.mode == Mode::Disabled;
     }
 
-    /// The leader deletes all segments, except those that a later leader has copied.
+    /// The leader deletes all segments, except those that a later leader has copied. While [`Policy::holds_segments`]
+    /// is set, it only completes the deletions that have already started.
     fn plan_while_disabled(
         &mut self,
         segments: &PartitionSegments,
@@ -336,20 +339,21 @@ impl Planner {
         now: MonoTime,
     ) -> Plan {
         let mut plan = Plan::default();
-        let known = std::mem::take(&mut self.unneeded_since);
+        // The map is refilled below, so that a segment that is gone, held or needed again loses its time.
+        let previously_unneeded = std::mem::take(&mut self.unneeded_since);
         for segment in segments.iter() {
             plan.stats.segments += 1;
             plan.stats.bytes += if segment.is_finished() { segment.bytes.into() } else { 0 };
 
-            let is_held = policy.holds_segments && segment.state < SegmentState::DeleteStarted;
             let Some(delay) = delay(segment) else { continue };
+            let is_held = policy.holds_segments && segment.state < SegmentState::DeleteStarted;
             if is_held {
                 continue;
             }
 
             plan.stats.delete_lag_segments += 1;
             plan.stats.delete_lag_bytes += u64::from(segment.bytes);
-            let since = known.get(&segment.id).copied().unwrap_or(now);
+            let since = previously_unneeded.get(&segment.id).copied().unwrap_or(now);
             self.unneeded_since.insert(segment.id, since);
 
             let due = since.after(match segment.state {
@@ -358,7 +362,7 @@ impl Planner {
                 SegmentState::DeleteStarted | SegmentState::DeleteFinished => Duration::ZERO,
             });
             if now < due {
-                plan.next_change = plan.next_change.into_iter().chain([due]).min();
+                plan.next_change = Some(plan.next_change.map_or(due, |other| other.min(due)));
             } else if plan.delete.len() < DELETIONS_MAX {
                 plan.delete.push(segment.clone());
             }

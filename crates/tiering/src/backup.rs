@@ -143,20 +143,22 @@ fn describe(context: &Context, image: &ClusterImage, stored: &Backup) -> Backup 
 
     let is_internal = |name: &str| ottla_partitions::is_internal(name) || name == METADATA_TOPIC;
     let topics = image.topics().values().filter(|topic| !is_internal(&topic.name));
-    let describe = |topic: &Arc<TopicImage>| {
-        describe_topic(context, image, topic, stored.topics.get(topic.name.as_str()))
-    };
-    backup.topics = topics.map(|topic| (topic.name.to_string(), describe(topic))).collect();
+    backup.topics.clear();
+    for topic in topics {
+        let saved = describe_topic(context, image, topic, stored.topics.get(topic.name.as_str()));
+        backup.topics.insert(topic.name.to_string(), saved);
+    }
+
+    // Drop the offsets of topics that were deleted or recreated.
     let is_same_topic = |name: &String| {
-        backup
-            .topics
-            .get(name)
-            .is_some_and(|topic| stored.topics.get(name).is_none_or(|it| it.id == topic.id))
+        let Some(current) = backup.topics.get(name) else { return false };
+        stored.topics.get(name).is_none_or(|previous| previous.id == current.id)
     };
     backup.groups.retain(|_, group| {
         group.offsets.retain(|name, _| is_same_topic(name));
         !group.offsets.is_empty()
     });
+
     let acls = image.acls().values().map(|acl| {
         let mut saved = AclBackup::default();
         saved.resource_type = acl.resource_type;
@@ -202,7 +204,6 @@ fn describe_topic(
         return saved;
     }
 
-    let own = format!("{}{}-{}", context.layout.key_prefix, topic.name, topic.id);
     let stored = stored.filter(|it| it.id == saved.id && !it.directories.is_empty());
     saved.log_starts = stored.map(|it| it.log_starts.clone()).unwrap_or_default();
 
@@ -211,6 +212,8 @@ fn describe_topic(
         if sources.is_empty() { segment_directories(context, topic, stored) } else { sources };
     saved.configs.remove(TopicTieringConfig::SOURCE);
 
+    // Directories are listed oldest first, so the one that the topic writes to comes last.
+    let own = format!("{}{}-{}", context.layout.key_prefix, topic.name, topic.id);
     saved.directories.retain(|it| *it != own);
     saved.directories.push(own);
     saved

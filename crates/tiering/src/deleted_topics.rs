@@ -26,6 +26,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 pub type FindRemovedTopics =
     Arc<dyn Fn(Range<Offset>) -> std::io::Result<Vec<TopicId>> + Send + Sync>;
 
+/// Marks the partitions of deleted topics in the catalog. A topic counts as deleted only if the metadata log has a
+/// record of its removal, not if it is merely unknown.
 pub(crate) async fn record_deletions(context: Arc<Context>, find: FindRemovedTopics) {
     let mut removed = BTreeSet::new();
     let mut searched_to = Offset::ZERO;

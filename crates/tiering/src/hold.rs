@@ -28,6 +28,8 @@ pub(crate) struct Hold {
 }
 
 impl Hold {
+    /// Removes from `policy` the deletions that must wait: retention just after startup, and the deletion of a disabled
+    /// or unknown topic's segments until the operator has asked for it.
     pub(crate) fn restrict(
         &mut self,
         policy: &mut Policy,

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use ottla_config::TopicTieringConfig;
 use ottla_metadata::ConfigResource;
 use ottla_partitions::Partition;
-use ottla_tier::{Backup, METADATA_TOPIC, SourcePartition, TopicIdPartition, split_directory};
+use ottla_tier::{
+    Backup, Import, METADATA_TOPIC, SourcePartition, TopicIdPartition, split_directory,
+};
 use ottla_types::{ErrorCode, Offset};
 
 use crate::context::Context;
@@ -29,21 +31,16 @@ impl Importer {
         context: &Arc<Context>,
         partition: &TopicIdPartition,
     ) -> Result<(), Error> {
-        let resource = ConfigResource::topic(partition.name.topic.as_str());
-        let directories = context
-            .node
-            .image
-            .load()
-            .config(&resource)
-            .map(|it| TopicTieringConfig::sources(it))
-            .unwrap_or_default();
+        let directories = configured_sources(context, partition);
+
+        // Read the catalog before the listing, as `Import::commit` requires.
         let known = context.metadata.segments(partition.id());
         let mut keys = Vec::new();
         for directory in &directories {
-            keys.extend(
-                context.store.list(&format!("{directory}/{}/", partition.name.partition)).await?,
-            );
+            let prefix = format!("{directory}/{}/", partition.name.partition);
+            keys.extend(context.store.list(&prefix).await?);
         }
+
         let mut source = self.source.lock().await;
         let mut import = source
             .scan((partition.topic_id, &directories), &keys, &context.layout, &context.store)
@@ -60,8 +57,23 @@ impl Importer {
         } else if log.log_start < log.local_start {
             confirm_source(context, partition, &directories).await?;
         }
-        // Without segments, the source has deleted all the records that were imported.
-        let (start, end) = import.map_or((Offset(u64::MAX), None), |it| (it.start, Some(it.end)));
+
+        self.extend_log(context, import).await
+    }
+
+    /// Moves the start and the end of the log to those of `import`.
+    async fn extend_log(
+        &self,
+        context: &Arc<Context>,
+        import: Option<Import>,
+    ) -> Result<(), Error> {
+        let (start, end) = match import {
+            Some(import) => (import.start, Some(import.end)),
+            // The source has deleted all the records that were imported. The replica limits the start to its high
+            // watermark.
+            None => (Offset(u64::MAX), None),
+        };
+
         let context = context.clone();
         let replica = self.replica.clone();
         let extended = tokio::task::spawn_blocking(move || {
@@ -77,6 +89,13 @@ impl Importer {
             Err(code) => Err(format!("failed to extend the log: {code}").into()),
         }
     }
+}
+
+/// The directories that the partition's topic imports from.
+fn configured_sources(context: &Context, partition: &TopicIdPartition) -> Vec<String> {
+    let resource = ConfigResource::topic(partition.name.topic.as_str());
+    let image = context.node.image.load();
+    image.config(&resource).map(|configs| TopicTieringConfig::sources(configs)).unwrap_or_default()
 }
 
 /// Fails unless the bucket has the source's backup. A listing is also empty if it is of the wrong bucket.

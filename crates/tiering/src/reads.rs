@@ -163,6 +163,7 @@ impl RemoteStorage for RemoteReads {
         context.mark(&table::REMOTE_FETCH_BYTES, partition, len as u64);
         context.fetch_throttle.record(len);
 
+        // The records count as unsent until they are dropped.
         self.unsent_bytes.fetch_add(len, Relaxed);
         for part in &mut found.parts {
             let records = if part.len() < SHARED_BYTES_MIN {

@@ -150,6 +150,7 @@ impl BatchFilter {
         Ok((retention, aborted))
     }
 
+    /// Decides on each record of a batch. If the batch changes, its new bytes are left in `self.written`.
     fn filter_records(
         &mut self,
         params: &CleaningParams,
@@ -164,14 +165,14 @@ impl BatchFilter {
 
         self.keep.clear();
         let mut kept = 0_u64;
-        let mut tombstones = false;
+        let mut keeps_tombstone = false;
         for record in RawRecords::new(header, body) {
             let record = record.map_err(FilterError::Batch)?;
             let keep = !retention.discard
                 && (header.attributes.is_control()
                     || self.should_retain_record(params, map, header, &record));
             kept += u64::from(keep);
-            tombstones |= keep && !record.has_value;
+            keeps_tombstone |= keep && !record.has_value;
             self.keep.push(keep);
         }
 
@@ -187,23 +188,20 @@ impl BatchFilter {
             return Ok(FilterOutcome::Rewritten);
         }
 
+        // The first pass that keeps a tombstone or a lone marker sets the time after which it may be removed.
         let sets_horizon =
-            (tombstones || retention.lone_marker) && delete_horizon(header).is_none();
-        if kept == self.keep.len() as u64 && !sets_horizon {
+            (keeps_tombstone || retention.lone_marker) && delete_horizon(header).is_none();
+        let keeps_all = kept == self.keep.len() as u64;
+        if keeps_all && !sets_horizon {
             return Ok(FilterOutcome::Unchanged);
         }
 
         let horizon: Timestamp = params.now.plus(params.delete_retention).timestamp();
         let keep = |index: usize| self.keep.get(index).copied().unwrap_or(false);
-        write_retained_records(
-            header,
-            body,
-            keep,
-            sets_horizon.then_some(horizon),
-            &mut self.written,
-        )
-        .map_err(FilterError::Batch)?
-        .map_err(FilterError::Build)?;
+        let new_horizon = sets_horizon.then_some(horizon);
+        let built = write_retained_records(header, body, keep, new_horizon, &mut self.written)
+            .map_err(FilterError::Batch)?;
+        built.map_err(FilterError::Build)?;
         Ok(FilterOutcome::Rewritten)
     }
 

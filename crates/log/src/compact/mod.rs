@@ -274,7 +274,8 @@ impl<S: Storage> CompactionJob<S> {
 
         for at in segments_in_range(&bases, first, until) {
             let segment = self.segments[at];
-            if !self.index_segment(segment, map, &mut transactions, pace)? {
+            let has_fitted = self.index_segment(segment, map, &mut transactions, pace)?;
+            if !has_fitted {
                 break;
             }
             // The map also covers any offset gap between the segment's last record and the next segment.
@@ -283,11 +284,11 @@ impl<S: Storage> CompactionJob<S> {
         }
 
         self.stats.map_utilization = map.utilization();
-        let end = map.latest_offset().map_or(Offset::ZERO, Offset::next);
-        self.cleaned_to = end;
+        self.cleaned_to = map.latest_offset().map_or(Offset::ZERO, Offset::next);
 
+        // A key in the map supersedes records in the clean section too, so the pass rewrites all segments up to there.
         let sizes: Vec<_> = self.segments.iter().map(|segment| segment.sizes).collect();
-        let selected = segments_in_range(&bases, Offset::ZERO, end);
+        let selected = segments_in_range(&bases, Offset::ZERO, self.cleaned_to);
         assert!(selected.start == 0, "a pass begins with the first segment");
         let LogConfig { segment_bytes, index_bytes, .. } = *self.config;
         self.groups =
@@ -425,12 +426,12 @@ struct IndexedBatch {
     is_map_full: bool,
 }
 
-/// Adds one batch's keys to the map.
+/// Adds one batch's keys from offset `first_dirty` on to the map. Control batches and aborted batches add none.
 fn index_batch(
     params: &CleaningParams,
     map: &mut OffsetMap,
     transactions: &mut OngoingTransactions,
-    first: Offset,
+    first_dirty: Offset,
     header: &BatchHeader,
     batch: &[u8],
 ) -> Result<IndexedBatch, BatchError> {
@@ -439,15 +440,19 @@ fn index_batch(
         transactions.on_control(header, kind);
         return Ok(IndexedBatch { records: 1, is_map_full: false });
     }
-    if transactions.on_data(header) {
+    let is_aborted = transactions.on_data(header);
+    if is_aborted {
         return Ok(IndexedBatch { records: header.record_count.into(), is_map_full: false });
     }
 
     let mut scratch = Bytes::new();
     let body = raw_body(header, batch, &params.limits, &mut scratch)?;
+    // Key hashes are stored in groups, so that the map's cache misses overlap.
     let mut keys = [([0; 2], Offset::ZERO); PREFETCH_KEYS];
     let mut key_count = 0;
+    // The offsets that the next record may have, if they ascend within the batch.
     let mut unused_offsets = header.base_offset..header.next_offset();
+    // Once the map is full: the number of records that count as indexed.
     let mut full_after = None;
 
     for (records_read, record) in (1..).zip(RawRecords::new(header, body)) {
@@ -465,7 +470,7 @@ fn index_batch(
         }
 
         if let Some(key) = record.key
-            && first <= record.offset
+            && first_dirty <= record.offset
         {
             keys[key_count] = (map.hash(key), record.offset);
             key_count += 1;

@@ -94,12 +94,13 @@ pub(crate) fn group_by_size(
         let mut total = *head;
         let mut next = first + 1;
         while let Some(segment) = segments.get(next) {
-            let following = segments.get(next + 1).map_or(until, |following| following.base);
-            let span = following.since(head.base).saturating_sub(1);
+            // Indexes store offsets as 32-bit deltas from the merged segment's base offset.
+            let segment_end = segments.get(next + 1).map_or(until, |following| following.base);
+            let last_delta = segment_end.since(head.base).saturating_sub(1);
             let fits = total.bytes + segment.bytes <= segment_bytes
                 && total.index_bytes + segment.index_bytes <= index_bytes
                 && total.time_index_bytes + segment.time_index_bytes <= index_bytes
-                && (segment.bytes == 0 || span <= i32::MAX.unsigned_abs().into());
+                && (segment.bytes == 0 || last_delta <= i32::MAX.unsigned_abs().into());
             if !fits {
                 break;
             }

@@ -131,24 +131,7 @@ pub(super) fn parse_entries(payload: Bytes) -> Result<Vec<Entry>, DecodeError> {
         let partition = reader.string("partition")?.to_string();
         entries.push(match kind {
             BYTES | BYTES_V1 | TAIL => {
-                let topic = TopicId(Uuid(reader.array16("topic id")?));
-                let base = Offset(reader.i64("segment")?.cast_unsigned());
-                let incarnation =
-                    (kind != BYTES_V1).then(|| reader.i64("incarnation")).transpose()?;
-                let incarnation = incarnation.map(i64::cast_unsigned);
-                let position = reader.i64("position")?.cast_unsigned();
-                let synced_len =
-                    if kind == TAIL { parse_synced_len(&mut reader, position)? } else { 0 };
-                let bytes = reader.bytes("bytes")?;
-                Entry::Bytes(SegmentBytes {
-                    partition,
-                    topic,
-                    base,
-                    incarnation,
-                    position,
-                    synced_len,
-                    bytes,
-                })
+                Entry::Bytes(parse_segment_bytes(&mut reader, kind, partition)?)
             }
             VOID_V1 => Entry::Void { partition },
             other => {
@@ -159,6 +142,23 @@ pub(super) fn parse_entries(payload: Bytes) -> Result<Vec<Entry>, DecodeError> {
     }
 
     Ok(entries)
+}
+
+/// Parses the fields that follow the partition in an entry of `kind`.
+fn parse_segment_bytes(
+    reader: &mut Reader,
+    kind: u8,
+    partition: String,
+) -> Result<SegmentBytes, DecodeError> {
+    let topic = TopicId(Uuid(reader.array16("topic id")?));
+    let base = Offset(reader.i64("segment")?.cast_unsigned());
+    let incarnation =
+        if kind == BYTES_V1 { None } else { Some(reader.i64("incarnation")?.cast_unsigned()) };
+    let position = reader.i64("position")?.cast_unsigned();
+    let synced_len = if kind == TAIL { parse_synced_len(reader, position)? } else { 0 };
+    let bytes = reader.bytes("bytes")?;
+
+    Ok(SegmentBytes { partition, topic, base, incarnation, position, synced_len, bytes })
 }
 
 fn parse_synced_len(reader: &mut Reader, position: u64) -> Result<u32, DecodeError> {

@@ -341,10 +341,11 @@ impl<S: Storage> Journal<S> {
         Ok(ZEROS.0.get(..len).unwrap_or_default())
     }
 
-    /// Switches to the next file; returns false if all files are full.
+    /// Switches to the next file, to write `len` bytes; returns false if they exceed a file, or all files are full.
     fn roll_file(&self, state: &mut State<S::File>, len: u64) -> io::Result<bool> {
         let files = state.full.len() + state.spare.len() + usize::from(state.open.is_some());
-        if self.file_bytes < len || (state.spare.is_empty() && files as u64 >= FILE_COUNT) {
+        let are_all_full = state.spare.is_empty() && files as u64 >= FILE_COUNT;
+        if self.file_bytes < len || are_all_full {
             return Ok(false);
         }
 
@@ -370,9 +371,12 @@ impl<S: Storage> Journal<S> {
         let file = self.storage.open_for_blocks(&path)?;
         let reserved = file.len()?;
 
+        // Nothing can fail any more, so the file stops being a spare.
         state.spare.pop();
         let open = OpenFile { number, file, frames: 0, position: 0, reserved };
-        state.full.extend(state.open.replace(open).map(|full| full.number));
+        if let Some(previous) = state.open.replace(open) {
+            state.full.push_back(previous.number);
+        }
 
         debug_assert!(
             state.full.back().is_none_or(|newest| *newest < number),

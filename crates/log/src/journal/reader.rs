@@ -16,15 +16,15 @@ pub(super) fn for_each_entry<S: Storage>(
     id: Option<Uuid>,
     mut visit: impl FnMut(u64, Entry) -> Result<(), DirectoryError>,
 ) -> Result<(), DirectoryError> {
-    let mut number = 0;
-    for (file, path) in files {
+    let mut entry_index = 0;
+    for (file_number, path) in files {
         let opened = storage.open(path);
         let opened =
             opened.map_err(|source| DirectoryError::Disk { path: path.clone(), source })?;
         let mut frames = FrameReader {
             file: &opened,
             path,
-            number: *file,
+            number: *file_number,
             id,
             first: None,
             position: 0,
@@ -35,8 +35,8 @@ pub(super) fn for_each_entry<S: Storage>(
             let entries = parse_entries(payload)
                 .map_err(|error| frames.malformed_file_error(&error.to_string()))?;
             for entry in entries {
-                visit(number, entry)?;
-                number += 1;
+                visit(entry_index, entry)?;
+                entry_index += 1;
             }
         }
     }

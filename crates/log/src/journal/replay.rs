@@ -52,7 +52,8 @@ pub(crate) fn replay<S: Storage>(
 ) -> Result<Option<ReplayResult>, DirectoryError> {
     let disk_error = |source| DirectoryError::Disk { path: dir.to_path_buf(), source };
     let Some(files) = list_journal_files(storage, dir).map_err(disk_error)? else {
-        return guard.restore_kafka_version(storage, dir).map(|()| None).map_err(disk_error);
+        guard.restore_kafka_version(storage, dir).map_err(disk_error)?;
+        return Ok(None);
     };
 
     // Find each partition's last `Void` entry. This pass also detects a corrupt journal before any segment is modified.
@@ -65,12 +66,17 @@ pub(crate) fn replay<S: Storage>(
     })?;
 
     let mut replay = JournalReplayer::new(storage, dir, recovery_points);
-    let applied = for_each_entry(storage, &files, id, |at, entry| match entry {
-        Entry::Bytes(entry) if voided.get(&entry.partition).is_none_or(|void| *void < at) => {
-            let path = || segment_path(dir, &entry.partition, entry.base);
-            replay.apply(&entry).map_err(|source| DirectoryError::Disk { path: path(), source })
+    let applied = for_each_entry(storage, &files, id, |at, entry| {
+        let Entry::Bytes(entry) = entry else { return Ok(()) };
+        let is_voided_later = voided.get(&entry.partition).is_some_and(|void_at| at <= *void_at);
+        if is_voided_later {
+            return Ok(());
         }
-        Entry::Bytes(_) | Entry::Void { .. } => Ok(()),
+
+        replay.apply(&entry).map_err(|source| {
+            let path = segment_path(dir, &entry.partition, entry.base);
+            DirectoryError::Disk { path, source }
+        })
     });
     let (replayed, markers) = applied
         .and_then(|()| replay.sync(file_system))
@@ -112,6 +118,23 @@ struct DirListing {
     needs_dir_sync: bool,
 }
 
+impl DirListing {
+    /// Whether the directory still has the segment that `entry` was written for. `marker` is the journal marker that
+    /// the entry names; a version-1 entry names none.
+    fn has_segment_of(&self, entry: &SegmentBytes, marker: Option<&PathBuf>) -> bool {
+        let same_topic = match self.topic {
+            // The entry was written before the directory had a `partition.metadata`.
+            _ if entry.topic == TopicId::default() => true,
+            Some(topic) => topic == entry.topic,
+            // That file is missing or unreadable now, so only the marker can identify the segment.
+            None => marker.is_some(),
+        };
+        let same_file = marker.is_none_or(|marker| self.files.contains(marker));
+
+        same_topic && same_file && self.segments.contains(&entry.base)
+    }
+}
+
 /// Maximum number of segments that are kept open at once.
 const OPEN_MAX: usize = 32;
 
@@ -134,51 +157,46 @@ impl<'a, S: Storage> JournalReplayer<'a, S> {
         }
     }
 
+    /// Writes an entry's bytes to its segment if they are missing there. The entry is skipped if the segment was
+    /// deleted or replaced, and quarantined if it does not match the segment's batches.
     fn apply(&mut self, entry: &SegmentBytes) -> io::Result<()> {
-        let SegmentBytes { partition, topic, base, incarnation, bytes, .. } = entry;
+        let SegmentBytes { partition, base, incarnation, .. } = entry;
         let dir = self.dir.join(partition);
-        if !self.listings.contains_key(partition) {
-            self.listings.insert(partition.clone(), list_partition_dir(self.storage, &dir)?);
-        }
-        let listing = self.listings.get_mut(partition).expect("the listing was just inserted");
-
-        // An entry without a topic id was written before the directory had a `partition.metadata`, and matches any
-        // topic. If that file is missing or unreadable now, rely on the journal marker, which is checked next.
-        let same_topic = *topic == TopicId::default()
-            || listing.topic.map_or_else(|| incarnation.is_some(), |found| found == *topic);
         let marker = incarnation.map(|number| marker_path(&dir, *base, number));
-        let same_file = marker.as_ref().is_none_or(|marker| listing.files.contains(marker));
-        if !same_topic || !same_file || !listing.segments.contains(base) {
+
+        let listing = self.listing(partition, &dir)?;
+        if !listing.has_segment_of(entry, marker.as_ref()) {
             listing.needs_dir_sync = true;
             return Ok(());
         }
-
-        let limit = listing.segments.range(base.next()..).next().copied();
+        let next_base = listing.segments.range(base.next()..).next().copied();
         self.markers.extend(marker);
+
         let key = (partition.clone(), *base);
         let file = self.open(&key)?;
 
         // A version-1 entry has no marker, so it may be stale and extend a segment that compaction has shortened. Never
         // extend a segment that is known to be fully synced.
-        let is_complete = incarnation.is_none() && self.was_synced(partition, limit);
+        let is_complete = incarnation.is_none() && self.was_synced(partition, next_base);
         let target = self
             .targets
             .entry(key.clone())
-            .or_insert_with(|| ReplayTarget::new(*base, limit, is_complete));
+            .or_insert_with(|| ReplayTarget::new(*base, next_base, is_complete));
 
         match target.restore(&*file, entry)? {
             RestoreOutcome::Present => {}
             RestoreOutcome::Restored(len) => self.restored_bytes += len,
-            RestoreOutcome::Rejected if entry.synced_len == 0 => {
-                self.quarantine(key, "journal", bytes)?
-            }
-            RestoreOutcome::Rejected => {
-                // A tail starts within a batch, so it needs a file with a framing of its own.
-                let header = [entry.position, bytes.len() as u64].map(u64::to_be_bytes);
-                self.quarantine(key, "journal-tails", &[header.as_flattened(), bytes].concat())?;
-            }
+            RestoreOutcome::Rejected => self.quarantine_entry(key, entry)?,
         }
         Ok(())
+    }
+
+    /// The contents of `dir`, the directory of `partition`. It is listed only once.
+    fn listing(&mut self, partition: &str, dir: &Path) -> io::Result<&mut DirListing> {
+        if !self.listings.contains_key(partition) {
+            self.listings.insert(partition.to_owned(), list_partition_dir(self.storage, dir)?);
+        }
+        Ok(self.listings.get_mut(partition).expect("the listing was just inserted"))
     }
 
     /// Whether the segment that ends at offset `next` was fully synced. It was if the recovery point is above `next`,
@@ -201,6 +219,18 @@ impl<'a, S: Storage> JournalReplayer<'a, S> {
     }
 
     /// Saves a rejected entry's bytes next to its segment, because they may be the only copy.
+    fn quarantine_entry(&mut self, segment: SegmentKey, entry: &SegmentBytes) -> io::Result<()> {
+        let SegmentBytes { position, synced_len, bytes, .. } = entry;
+        if *synced_len == 0 {
+            return self.quarantine(segment, "journal", bytes);
+        }
+
+        // A tail starts within a batch, so it needs a file with a framing of its own.
+        let header = [*position, bytes.len() as u64].map(u64::to_be_bytes);
+        self.quarantine(segment, "journal-tails", &[header.as_flattened(), bytes].concat())
+    }
+
+    /// Appends `bytes` to the segment's quarantine file of this `kind`.
     fn quarantine(
         &mut self,
         segment: SegmentKey,
@@ -236,40 +266,58 @@ impl<'a, S: Storage> JournalReplayer<'a, S> {
         file_system: &FileSystem<S>,
     ) -> Result<(ReplayResult, BTreeSet<PathBuf>), DirectoryError> {
         self.open.clear();
-        let storage = self.storage;
-        let dir = self.dir;
+
         let quarantined: Vec<_> = self.rejected.values().map(|(path, _)| path.clone()).collect();
-        let segments = self.targets.keys().map(|(name, base)| segment_path(dir, name, *base));
-
-        // After an error, the sync of each file finds out whether it is affected.
-        let is_synced = self.targets.len() >= BULK_SYNC_MIN && file_system.sync().unwrap_or(false);
-        for path in segments.chain(quarantined.iter().cloned()) {
-            let synced =
-                storage.open(&path).and_then(|file| match is_synced && file_system.covers(&path) {
-                    // Like a failed sync, this must not count as a shortage that is retried.
-                    true => file.check_write_errors().map_err(io::Error::other),
-                    false => sync_file(&file),
-                });
-            synced.map_err(|source| DirectoryError::Disk { path, source })?;
-        }
-
-        // An entry may have been skipped because a killed process deleted a file without syncing the directory. Sync it
-        // now: otherwise a power failure could bring the file back, without the skipped records.
-        let relied_on = self
-            .listings
-            .iter()
-            .filter(|(_, listing)| listing.needs_dir_sync && !listing.files.is_empty());
-        let mut dirs: BTreeSet<_> = relied_on.map(|(name, _)| dir.join(name)).collect();
-        dirs.extend(
-            quarantined.iter().filter_map(|path| path.parent()).chain([dir]).map(Path::to_owned),
-        );
-        for path in &dirs {
-            let synced = sync_dir_entries(storage, path);
-            synced.map_err(|source| DirectoryError::Disk { path: path.to_owned(), source })?;
-        }
+        self.sync_files(file_system, &quarantined)?;
+        self.sync_directories(&quarantined)?;
 
         let summary = ReplaySummary { segments: self.targets.len(), bytes: self.restored_bytes };
         Ok((ReplayResult { summary, quarantined }, std::mem::take(&mut self.markers)))
+    }
+
+    /// Syncs the replayed segments and the `quarantined` files.
+    fn sync_files(
+        &self,
+        file_system: &FileSystem<S>,
+        quarantined: &[PathBuf],
+    ) -> Result<(), DirectoryError> {
+        // After an error, the sync of each file finds out whether it is affected.
+        let is_bulk_synced =
+            self.targets.len() >= BULK_SYNC_MIN && file_system.sync().unwrap_or(false);
+
+        let segments = self.targets.keys().map(|(name, base)| segment_path(self.dir, name, *base));
+        for path in segments.chain(quarantined.iter().cloned()) {
+            let synced = self.storage.open(&path).and_then(|file| {
+                if is_bulk_synced && file_system.covers(&path) {
+                    // Like a failed sync, this must not count as a shortage that is retried.
+                    file.check_write_errors().map_err(io::Error::other)
+                } else {
+                    sync_file(&file)
+                }
+            });
+            synced.map_err(|source| DirectoryError::Disk { path, source })?;
+        }
+        Ok(())
+    }
+
+    /// Syncs the log directory, and the partition directories with skipped entries or `quarantined` files.
+    fn sync_directories(&self, quarantined: &[PathBuf]) -> Result<(), DirectoryError> {
+        let mut dirs = BTreeSet::from([self.dir.to_owned()]);
+        dirs.extend(quarantined.iter().filter_map(|path| path.parent()).map(Path::to_owned));
+
+        // An entry may have been skipped because a killed process deleted a file without syncing the directory. Sync it
+        // now: otherwise a power failure could bring the file back, without the skipped records.
+        for (name, listing) in &self.listings {
+            if listing.needs_dir_sync && !listing.files.is_empty() {
+                dirs.insert(self.dir.join(name));
+            }
+        }
+
+        for path in dirs {
+            let synced = sync_dir_entries(self.storage, &path);
+            synced.map_err(|source| DirectoryError::Disk { path, source })?;
+        }
+        Ok(())
     }
 }
 

@@ -73,7 +73,8 @@ impl ReplayTarget {
         self.restore_batches(file, start, entry.synced_len.into(), &batches.into(), &found)
     }
 
-    /// `found` is what the file has at `position` instead of `bytes`.
+    /// Writes the part of the batches in `bytes` that the file lacks. They belong at `position`, where the file has
+    /// `found` instead. Their first `synced_len` bytes were read from the file, and the rest is from the journal.
     fn restore_batches<F: StorageFile>(
         &mut self,
         file: &F,
@@ -82,19 +83,20 @@ impl ReplayTarget {
         bytes: &Bytes,
         found: &[u8],
     ) -> io::Result<RestoreOutcome> {
-        let len = file.len()?;
+        let file_len = file.len()?;
         let end = position.saturating_add(bytes.len() as u64);
-        self.verify_up_to(file, len, end)?;
+        self.verify_up_to(file, file_len, end)?;
 
         let Some(intact_prefix) = self.intact_prefix_len(position, bytes, found) else {
             return Ok(RestoreOutcome::Rejected);
         };
+        // From here on, both slices start at `verified_len`.
         let missing = bytes.slice(intact_prefix..);
-        let found = found.get(intact_prefix..).unwrap_or_default();
+        let overwritten = found.get(intact_prefix..).unwrap_or_default();
         let Some(next) = self.next_offset_after(&missing) else {
             return Ok(RestoreOutcome::Rejected);
         };
-        if self.is_complete || self.would_change_a_batch(file, len, found, &missing)? {
+        if self.is_complete || self.would_change_a_batch(file, file_len, overwritten, &missing)? {
             return Ok(RestoreOutcome::Rejected);
         }
 

@@ -207,27 +207,31 @@ impl<S: Storage> PartitionLog<S> {
         let end = self.end;
         let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has at least one segment");
-        let error = match active.last_batch(location) {
-            Ok(last) => {
-                let found = last.map_or_else(|| active.base(), |last| last.header.next_offset());
-                if found == end {
-                    self.end_unverified = false;
-                    return Ok(());
-                }
-                AppendError::WrongEnd { end, found }
-            }
+        let found = match active.last_batch(location) {
+            Ok(Some(last)) => last.header.next_offset(),
+            Ok(None) => active.base(),
             Err(ReadError::Disk(source)) if Shortage::of(&source).is_some() => {
                 return Err(AppendError::NoSpace { at: end, source });
             }
-            Err(ReadError::Disk(source)) => AppendError::Disk { at: end, source },
-            Err(_) => AppendError::WrongEnd { end, found: active.base() },
+            Err(ReadError::Disk(source)) => {
+                self.health.fail();
+                return Err(AppendError::Disk { at: end, source });
+            }
+            // The last batch is unreadable, so only the segment's base offset is known.
+            Err(_) => {
+                let found = active.base();
+                self.health.set_end_offset_mismatch();
+                return Err(AppendError::WrongEnd { end, found });
+            }
         };
 
-        match error {
-            AppendError::WrongEnd { .. } => self.health.set_end_offset_mismatch(),
-            _ => self.health.fail(),
+        if found != end {
+            self.health.set_end_offset_mismatch();
+            return Err(AppendError::WrongEnd { end, found });
         }
-        Err(error)
+
+        self.end_unverified = false;
+        Ok(())
     }
 
     /// Validates a batch against the producer state; returns the original batch if it is a duplicate. A snapshot holds
@@ -365,6 +369,7 @@ impl<S: Storage> PartitionLog<S> {
             reserved.map_err(|source| self.handle_write_error(at, source))?;
         }
 
+        // Borrow the segment again, because the error handling above needs the whole log.
         let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has at least one segment");
         match active.append(location, batches, interval, now) {

@@ -126,14 +126,7 @@ impl<S: Storage> PartitionLog<S> {
             sync_file(&file)?;
         }
 
-        // Both lists ascend, so one pass finds the snapshots without a segment.
-        let mut bases = self.segments.iter().map(|segment| segment.base()).peekable();
-        let is_stale = |offset: &Offset| {
-            while bases.next_if(|base| base < offset).is_some() {}
-            bases.peek() != Some(offset)
-        };
-        let stale: Vec<_> = self.snapshots.iter().copied().filter(is_stale).collect();
-
+        let stale = self.snapshots_without_segment();
         for offset in &stale {
             if_exists(storage.remove_file(&path(*offset)))?;
         }
@@ -141,5 +134,19 @@ impl<S: Storage> PartitionLog<S> {
 
         self.snapshots.push(at);
         Ok(())
+    }
+
+    /// The offsets of the snapshots that are not at a segment's base offset, in ascending order.
+    fn snapshots_without_segment(&self) -> Vec<Offset> {
+        // Both lists ascend, so one pass is enough.
+        let mut bases = self.segments.iter().map(|segment| segment.base()).peekable();
+        let mut found = Vec::new();
+        for offset in &self.snapshots {
+            while bases.next_if(|base| base < offset).is_some() {}
+            if bases.peek() != Some(offset) {
+                found.push(*offset);
+            }
+        }
+        found
     }
 }

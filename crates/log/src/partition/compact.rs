@@ -48,12 +48,13 @@ impl<S: Storage> PartitionLog<S> {
         };
 
         let stable = self.first_unstable_offset(high_watermark).unwrap_or(high_watermark);
-        let mut until = stable.min(high_watermark).min(self.recovery_point()).min(active);
+        let mut limit = stable.min(high_watermark).min(self.recovery_point()).min(active);
         let config = Arc::clone(&self.config);
         if config.compaction_lag_min > Duration::ZERO {
             let newest = now.minus(config.compaction_lag_min).as_millis();
-            until =
-                until.min(self.first_segment_newer_than(dirty.clone(), newest)?.unwrap_or(until));
+            if let Some(too_new) = self.first_segment_newer_than(dirty.clone(), newest)? {
+                limit = limit.min(too_new);
+            }
         }
 
         let delay = match config.compaction_lag_max {
@@ -61,9 +62,9 @@ impl<S: Storage> PartitionLog<S> {
             None => Duration::ZERO,
         };
 
-        // Only entire segments are compacted.
-        let until = until.max(first_dirty).min(active);
-        let until = bases[bases.partition_point(|&base| base <= until).saturating_sub(1)];
+        // Only entire segments are compacted, so round the limit down to a base offset.
+        let limit = limit.max(first_dirty).min(active);
+        let until = bases[bases.partition_point(|&base| base <= limit).saturating_sub(1)];
 
         let bytes = |range: Range<usize>| self.segments[range].iter().map(Segment::size).sum();
         Ok(Cleanable {
@@ -206,35 +207,45 @@ impl<S: Storage> PartitionLog<S> {
     ) -> Result<DeletedFiles<S>, CompactionError> {
         self.reject_if_failed()?;
 
-        let CleanedSegments { control, old, new, .. } = &cleaned;
-        let current = self.compaction.upgrade().is_some_and(|active| Arc::ptr_eq(&active, control));
-        let first = old.first().and_then(|first| {
-            self.segments.binary_search_by_key(first, |segment| segment.base()).ok()
-        });
-        let matching = first.filter(|&first| {
-            let bases = self.segments[first..].iter().map(Segment::base).take(old.len());
-            bases.eq(old.iter().copied()) && first + old.len() < self.segments.len()
-        });
-        let first = match matching {
-            Some(first) if current && !control.aborted.load(Ordering::Acquire) => first,
-            _ => {
-                // Files that cannot be deleted now are deleted by the next pass or at the next startup.
-                let _ = cleaned.discard();
-                return Err(CompactionError::Aborted);
-            }
+        let Some(old) = self.segments_to_replace(&cleaned) else {
+            // Files that cannot be deleted now are deleted by the next pass or at the next startup.
+            let _ = cleaned.discard();
+            return Err(CompactionError::Aborted);
         };
 
-        if let Err(error) = self.sync_and_remove_markers(self.segments[first + old.len()].base()) {
+        // No journal entry of an old segment may be replayed into a new one.
+        let next_base = self.segments[old.end].base();
+        if let Err(error) = self.sync_and_remove_markers(next_base) {
             let _ = cleaned.discard();
             return Err(LogError::Disk(error).into());
         }
 
-        let replaced = self.replace_segments(first..first + old.len(), new);
+        let replaced = self.replace_segments(old, &cleaned.new);
         if replaced.is_err() {
             self.health.fail();
         }
         self.check_invariants();
         Ok(replaced.map_err(LogError::Disk)?)
+    }
+
+    /// The indices of the segments that `cleaned` replaces. `None` if its pass is no longer running, or they are no
+    /// longer consecutive closed segments of the log.
+    fn segments_to_replace(&self, cleaned: &CleanedSegments<S>) -> Option<Range<usize>> {
+        let CleanedSegments { control, old, .. } = cleaned;
+        let is_current =
+            self.compaction.upgrade().is_some_and(|active| Arc::ptr_eq(&active, control));
+        if !is_current || control.aborted.load(Ordering::Acquire) {
+            return None;
+        }
+
+        let first = self.segments.binary_search_by_key(old.first()?, Segment::base).ok()?;
+        let end = first + old.len();
+        if end >= self.segments.len() {
+            return None;
+        }
+
+        let bases = self.segments[first..end].iter().map(Segment::base);
+        bases.eq(old.iter().copied()).then_some(first..end)
     }
 
     fn replace_segments(
@@ -260,8 +271,9 @@ impl<S: Storage> PartitionLog<S> {
         let bases: Vec<_> = self.segments[old.clone()].iter().map(Segment::base).collect();
         let mut paths = Vec::new();
         for base in bases {
-            let base_is_reused = new.iter().any(|segment| segment.base == base);
-            paths.extend(self.mark_deleted(base, !base_is_reused)?);
+            // A producer snapshot stays if a new segment starts at its offset.
+            let deletes_snapshot = !new.iter().any(|segment| segment.base == base);
+            paths.extend(self.mark_deleted(base, deletes_snapshot)?);
         }
         // The old files' renames must be durable before a new file loses its suffix.
         sync_dir_entries(&*storage, &dir)?;

@@ -122,6 +122,8 @@ impl<S: Storage> ExportJob<S> {
                 return Err(corrupt(BatchError::BaseOffset(header.base_offset.to_wire())));
             }
 
+            // An abort marker needs a matching index entry, unless its transaction has no records. Entries that no
+            // marker has claimed are left in `txn_entries`.
             if let Some(abort) = transactions.observe(&header, scanner.batch()) {
                 let entry = txn_entries.next_if(|txn| txn.last_offset == header.last_offset());
                 is_txn_index_intact &= match entry {

@@ -156,28 +156,31 @@ impl<S: Storage> PartitionLog<S> {
         let first = self.segment_index_of(self.unsynced_from);
         debug_assert!(self.segments.iter().take(first).all(|segment| !segment.is_unsynced()));
 
-        let Self { segments, location, snapshots, health: condition, .. } = self;
+        let Self { segments, location, snapshots, health, .. } = self;
         let mut bases = Vec::new();
         let mut files = Vec::new();
         let mut trusted_paths = Vec::new();
         for index in first..segments.len() {
-            let after = segments.get(index + 1).map(|next| next.base());
+            let next_base = segments.get(index + 1).map(|next| next.base());
             let segment = &mut segments[index];
             if !segment.is_unsynced() {
                 continue;
             }
 
             let file = segment.file(location);
-            files.push(file.inspect_err(|error| condition.fail_unless_shortage(error))?);
+            files.push(file.inspect_err(|error| health.fail_unless_shortage(error))?);
             bases.push(segment.base());
 
-            if active_indexes || after.is_some() {
+            // Recovery trusts a closed segment's indexes, and the producer snapshot at its end.
+            let is_closed = next_base.is_some();
+            if is_closed || active_indexes {
                 trusted_paths.extend(segment.index_paths(location));
             }
-            let snapshot = after.filter(|after| snapshots.binary_search(after).is_ok());
-            trusted_paths.extend(
-                snapshot.map(|snapshot| location.dir.join(file_name(snapshot, SNAPSHOT_SUFFIX))),
-            );
+            if let Some(end) = next_base
+                && snapshots.binary_search(&end).is_ok()
+            {
+                trusted_paths.push(location.dir.join(file_name(end, SNAPSHOT_SUFFIX)));
+            }
         }
 
         Ok(Some(self.start_flush_job(bases, files, trusted_paths)))
@@ -332,6 +335,8 @@ impl<S: Storage> PartitionLog<S> {
         }
         self.reject_if_failed()?;
 
+        // A full disk may have kept the job from writing the leader epoch checkpoint. The old file then covers only
+        // what was flushed before, so note that offset before it advances.
         if job.epochs_unwritten.load(Ordering::Acquire) {
             self.epochs.set_checkpoint_stale(true);
             self.epochs_valid_to.get_or_insert(self.flushed);
@@ -341,6 +346,7 @@ impl<S: Storage> PartitionLog<S> {
         }
 
         self.flushed = self.flushed.max(job.end);
+        // The segment that was active when the job was prepared may have been rolled since.
         let (base, position) = job.end_position;
         if base == self.active_segment_base() {
             self.journal_state.advance_durable(base, position);

@@ -110,19 +110,22 @@ impl<S: Storage> PartitionLog<S> {
         let base = self.active_segment_base();
         let size = self.active_segment().size();
         let position = self.journal_state.durable_position(base);
-        let len = size.checked_sub(position).and_then(|len| usize::try_from(len).ok());
-        // Use the journal only if it is in this log's log directory; otherwise replay would not restore the records.
-        let Some(len) = len
-            .filter(|len| *len <= max_bytes && journal.contains_partition_dir(&self.location.dir))
-        else {
+        let unsynced_len = size.checked_sub(position).and_then(|len| usize::try_from(len).ok());
+        let Some(len) = unsynced_len.filter(|len| *len <= max_bytes) else {
             return SyncPlan::Files;
         };
+
+        // Use the journal only if it is in this log's log directory; otherwise replay would not restore the records.
+        if !journal.contains_partition_dir(&self.location.dir) {
+            return SyncPlan::Files;
+        }
 
         // Create the journal marker before the check below, so that a flush that is due anyway also makes it durable.
         let Some(incarnation) = self.get_or_create_incarnation(journal) else {
             return SyncPlan::Files;
         };
-        if self.has_unsynced_dir_entries() || self.flushed < base {
+        let has_unflushed_closed_segment = self.flushed < base;
+        if self.has_unsynced_dir_entries() || has_unflushed_closed_segment {
             return SyncPlan::Files;
         }
 

@@ -219,6 +219,8 @@ impl<S: Storage> PartitionLog<S> {
         Ok(usize::try_from(position).unwrap_or(usize::MAX))
     }
 
+    /// Finds the whole batches of one segment that a read at `from` returns: those below `upper_bound` that fit in
+    /// `max_bytes`. With `min_one_batch`, the first batch may exceed `max_bytes`.
     pub(super) fn find_range(
         &mut self,
         from: Offset,
@@ -239,6 +241,7 @@ impl<S: Storage> PartitionLog<S> {
         let first_index = self.segment_index_of(from);
         let opened = self.open_segment(first_index)?;
         let Some((index, start)) = self.locate_with_cursor(from, window)? else { return Ok(None) };
+        // After a gap in the offsets, the first batch may be in a later segment.
         let file = if index == first_index { opened } else { self.open_segment(index)? };
         if start.header.next_offset() > upper_bound {
             return Ok(None);
@@ -260,6 +263,7 @@ impl<S: Storage> PartitionLog<S> {
             None => Boundary { position: segment.size(), next_offset: segment_end, batch: None },
         };
 
+        // If that is more than `max_bytes`, end at the last batch that fits instead.
         let size_limit = start.position.saturating_add(max_bytes as u64);
         let boundary = if by_offset.position <= size_limit {
             let next_offset = by_offset.next_offset.max(start.header.next_offset());

@@ -260,11 +260,15 @@ impl<S: Storage> Relocation<S> {
         self.future.set_config(Arc::clone(&source.config));
         self.follow_truncations(source, now)?;
 
-        if let Some((truncations, error)) =
-            self.deferred_error.take().map(|deferred_error| *deferred_error)
-            && truncations == source.truncations
-        {
-            return Err(RelocateError::Source(source.corruption_error_at(self.future.end, error)));
+        // The last job's records were invalid. That is corruption, unless a truncation has changed them during the
+        // read.
+        if let Some(deferred) = self.deferred_error.take() {
+            let (truncations, error) = *deferred;
+            if truncations == source.truncations {
+                return Err(RelocateError::Source(
+                    source.corruption_error_at(self.future.end, error),
+                ));
+            }
         }
 
         if self.future.end < source.log_start {
@@ -277,7 +281,8 @@ impl<S: Storage> Relocation<S> {
 
         let from = self.future.end.max(source.log_start);
         let mut window = ReadWindow::default();
-        let range = source.find_range(from, max_bytes, source.end, true, &mut window);
+        let min_one_batch = true;
+        let range = source.find_range(from, max_bytes, source.end, min_one_batch, &mut window);
         let range = range.map_err(source_read_error)?;
         source.ensure_no_segment_is_skipped(from, range.as_ref()).map_err(source_read_error)?;
         let limit = match &range {
@@ -370,45 +375,64 @@ impl<S: Storage> Relocation<S> {
         unique: Uuid,
         now: WallTime,
     ) -> Result<PathBuf, RelocateError> {
+        // Truncate first: until then, diverged records can make the future log look caught up.
         self.follow_truncations(source, now)?;
-
         while !self.is_caught_up(source) {
-            // Read the end offset before `prepare_copy`, which itself advances it if all remaining records have been
-            // deleted.
-            let before = self.future.end;
-            let job = self.prepare_copy(source, COPY_MAX, now)?;
-            let records = job.read().map_err(source_read_error)?;
-            self.append(&job, records, now)?;
-
-            if job.is_empty() && self.future.end < source.end {
-                // A truncation has left the current log with an empty segment after a compaction gap.
-                let rolled = self.future.roll_at(source.end, now);
-                rolled.map_err(|error| RelocateError::Target(LogError::Disk(error)))?;
-                self.future.end = source.end;
-            }
-
-            // Corrupt records make no progress; the next `prepare_copy` reports them.
-            assert!(
-                before < self.future.end || self.deferred_error.is_some(),
-                "each copy must make progress"
-            );
+            self.copy_next_records(source, now)?;
         }
 
+        // Each copy does these two steps too, but there may have been nothing to copy.
         self.inherit_remote_state(source, now)?;
         self.advance_log_start(source.log_start_offset())?;
         assert!(self.future.end == source.end, "the future log must have caught up");
 
-        // Copy what cannot be derived from the batches: expired producers, and epochs without records.
-        self.future.producers = source.producers.clone();
-        self.future.epochs = source.epochs.clone();
-        self.future.epochs.set_checkpoint_stale(true);
-        let marked = self.future.set_lost_epochs(source.has_lost_leader_epochs());
-        marked.map_err(|error| RelocateError::Target(LogError::Disk(error)))?;
-        self.future.requested_start = source.requested_start.min(self.future.log_start);
-        self.future.inherit_raised_start(source);
-
+        self.inherit_underived_state(source)?;
         self.flush()?;
         self.swap_logs(source, unique)
+    }
+
+    /// Runs one [`CopyJob`] under the lock of `source`. It either advances the future log, or finds corrupt records,
+    /// which the next call reports.
+    fn copy_next_records(
+        &mut self,
+        source: &mut PartitionLog<S>,
+        now: WallTime,
+    ) -> Result<(), RelocateError> {
+        // Read this before `prepare_copy`, which itself advances it if all remaining records have been deleted.
+        let end_before = self.future.end;
+
+        let job = self.prepare_copy(source, COPY_MAX, now)?;
+        let records = job.read().map_err(source_read_error)?;
+        self.append(&job, records, now)?;
+
+        if job.is_empty() && self.future.end < source.end {
+            // The remaining offsets have no records: a truncation has left the current log with an empty segment after
+            // a compaction gap. Give the future log the same end.
+            let rolled = self.future.roll_at(source.end, now);
+            rolled.map_err(|error| RelocateError::Target(LogError::Disk(error)))?;
+            self.future.end = source.end;
+        }
+
+        let has_advanced = end_before < self.future.end;
+        let has_found_corruption = self.deferred_error.is_some();
+        assert!(has_advanced || has_found_corruption, "each copy must make progress");
+        Ok(())
+    }
+
+    /// Copies what cannot be derived from the batches: expired producers, epochs without records, and the requested log
+    /// start offset.
+    fn inherit_underived_state(&mut self, source: &PartitionLog<S>) -> Result<(), RelocateError> {
+        let future = &mut *self.future;
+        future.producers = source.producers.clone();
+
+        future.epochs = source.epochs.clone();
+        future.epochs.set_checkpoint_stale(true);
+        let marked = future.set_lost_epochs(source.has_lost_leader_epochs());
+        marked.map_err(|error| RelocateError::Target(LogError::Disk(error)))?;
+
+        future.requested_start = source.requested_start.min(future.log_start);
+        future.inherit_raised_start(source);
+        Ok(())
     }
 
     /// Renames both directories, and swaps the logs.
@@ -418,32 +442,35 @@ impl<S: Storage> Relocation<S> {
         unique: Uuid,
     ) -> Result<PathBuf, RelocateError> {
         let target_disk_error = |error| RelocateError::Target(LogError::Disk(error));
-        let current = source.location.dir.clone();
-        let future = self.future.location.dir.clone();
-        let target = future.with_file_name(source.partition.to_string());
-        let existing = if_exists(self.future.location.storage.list(&target));
+        let source_dir = source.location.dir.clone();
+        let future_dir = self.future.location.dir.clone();
+        let final_dir = future_dir.with_file_name(source.partition.to_string());
+        let existing = if_exists(self.future.location.storage.list(&final_dir));
         if existing.map_err(target_disk_error)?.is_some() {
             return Err(target_disk_error(io::ErrorKind::AlreadyExists.into()));
         }
 
         source.revoke_jobs().map_err(source_disk_error)?;
-        let deleted = current.with_file_name(deleted_dir_name(&source.partition, unique));
+
         // The old directory's rename must be durable first, so that there are never two current logs.
+        let deleted = source_dir.with_file_name(deleted_dir_name(&source.partition, unique));
         let renamed = source.rename_dir(deleted.clone());
         if let Err(error) = renamed.and_then(|()| source.sync_parent_dir()) {
-            source.undo_rename_dir(&current);
+            source.undo_rename_dir(&source_dir);
             return Err(source_disk_error(error));
         }
 
-        let renamed = self.future.rename_dir(target);
+        let renamed = self.future.rename_dir(final_dir);
+        let is_renamed = self.future.location.dir != future_dir;
         match renamed.and_then(|()| self.future.sync_parent_dir()) {
             Ok(()) => {}
             // Only the sync failed. The next flush repeats it, and after a crash, startup would finish the move.
-            Err(error) if self.future.location.dir != future && Shortage::of(&error).is_some() => {}
+            Err(error) if is_renamed && Shortage::of(&error).is_some() => {}
             Err(error) => {
-                self.future.undo_rename_dir(&future);
-                if self.future.location.dir == future {
-                    source.undo_rename_dir(&current);
+                self.future.undo_rename_dir(&future_dir);
+                let is_undone = self.future.location.dir == future_dir;
+                if is_undone {
+                    source.undo_rename_dir(&source_dir);
                 } else {
                     // The partition has no usable directory until the next startup.
                     source.health.fail();
@@ -453,7 +480,7 @@ impl<S: Storage> Relocation<S> {
         }
 
         std::mem::swap(&mut *self.future, source);
-        // The old directory was renamed, and must not be written to any more.
+        // `self.future` is now the old log, whose directory must not be written to any more.
         self.future.health.fail();
         Ok(deleted)
     }

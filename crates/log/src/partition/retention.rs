@@ -92,6 +92,8 @@ impl<S: Storage> PartitionLog<S> {
         self.oldest_expired_segments(now, high_watermark, usize::MAX)
     }
 
+    /// Up to `limit` expired segments from the start of the log, ending before the first one that must stay. Empty for
+    /// a tiered log, whose segments are deleted by [`PartitionLog::delete_local_segment`].
     fn oldest_expired_segments(
         &mut self,
         now: WallTime,
@@ -112,11 +114,11 @@ impl<S: Storage> PartitionLog<S> {
 
         for index in 0..self.segments.len().min(limit) {
             let next_base = self.segments.get(index + 1).map(Segment::base);
-            let upper = next_base.unwrap_or(self.end);
+            let segment_end = next_base.unwrap_or(self.end);
             let segment = &mut self.segments[index];
             let location = &self.location;
-            // An empty active segment does not expire.
-            if upper > high_watermark || (next_base.is_none() && segment.size() == 0) {
+            let is_empty_active = next_base.is_none() && segment.size() == 0;
+            if segment_end > high_watermark || is_empty_active {
                 break;
             }
 
@@ -128,7 +130,7 @@ impl<S: Storage> PartitionLog<S> {
                 ExpiryReason::BeforeStart
             } else if too_old {
                 ExpiryReason::Age
-            } else if size_max.is_some() && segment.size() <= excess && excess > 0 {
+            } else if excess > 0 && segment.size() <= excess {
                 ExpiryReason::Size
             } else {
                 break;

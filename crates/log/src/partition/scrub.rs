@@ -152,22 +152,9 @@ impl<S: Storage> PartitionLog<S> {
                 continue;
             }
 
-            let interval = self.config.index_interval_bytes;
-            let old = self.segments.remove(at);
-            let unchanged =
-                Segment::from_existing_files(base, old.size(), old.index_bytes(), old.modified());
-            let (mut segment, checked) = SegmentCheck::new(&self.location, old, interval).finish();
-            if !checked.as_ref().is_ok_and(|checked| checked.corruption.is_none()) {
-                // Keep the old segment: the rebuilt one would hide everything after the corruption or the read error
-                // from reads and scrubs.
-                self.segments.insert(at, unchanged);
-                checked.map_err(OpenError::into_io).inspect_err(|_| self.health.fail())?;
+            if !self.rebuild_offset_and_time_index(at)? {
                 continue;
             }
-
-            let sealed = self.store_scrubbed_indexes(&mut segment);
-            self.segments.insert(at, segment);
-            sealed.inspect_err(|_| self.health.fail())?;
 
             let txn_index = self.location.dir.join(file_name(base, TXN_INDEX_SUFFIX));
             if verified.findings.iter().any(|finding| finding.path == txn_index) {
@@ -177,6 +164,30 @@ impl<S: Storage> PartitionLog<S> {
         }
 
         Ok(rebuilt)
+    }
+
+    /// Rebuilds two indexes of the closed segment `segments[at]`; returns false if a corrupt batch prevents that.
+    fn rebuild_offset_and_time_index(&mut self, at: usize) -> Result<bool, LogError> {
+        // The check consumes the segment, so every path below must put one back.
+        let old = self.segments.remove(at);
+        let unchanged =
+            Segment::from_existing_files(old.base(), old.size(), old.index_bytes(), old.modified());
+
+        let interval = self.config.index_interval_bytes;
+        let (mut rebuilt, checked) = SegmentCheck::new(&self.location, old, interval).finish();
+        let is_intact = checked.as_ref().is_ok_and(|checked| checked.corruption.is_none());
+        if !is_intact {
+            // Keep the old segment: the rebuilt one would hide everything after the corruption or the read error from
+            // reads and scrubs.
+            self.segments.insert(at, unchanged);
+            checked.map_err(OpenError::into_io).inspect_err(|_| self.health.fail())?;
+            return Ok(false);
+        }
+
+        let stored = self.store_scrubbed_indexes(&mut rebuilt);
+        self.segments.insert(at, rebuilt);
+        stored.inspect_err(|_| self.health.fail())?;
+        Ok(true)
     }
 
     fn store_scrubbed_indexes(&self, segment: &mut Segment<S::File>) -> io::Result<()> {
@@ -203,7 +214,7 @@ impl<S: Storage> PartitionLog<S> {
         let old = &segments[at];
         let end = segments[at + 1].base();
         let base = old.base();
-        let mut index_bytes = old.index_bytes();
+        let index_bytes = old.index_bytes();
 
         // The replay works on a copy, so that a failure leaves the segment unchanged.
         let size = old.size();
@@ -226,10 +237,9 @@ impl<S: Storage> PartitionLog<S> {
         replayed?;
 
         let mut content = Vec::new();
-        rebuilt
-            .aborted_transactions(location)?
-            .iter()
-            .for_each(|txn| txn.encode(base, &mut content));
+        for txn in rebuilt.aborted_transactions(location)? {
+            txn.encode(base, &mut content);
+        }
 
         // Replace the file atomically, because recovery would trust a partly written index.
         let path = location.dir.join(file_name(base, TXN_INDEX_SUFFIX));
@@ -237,8 +247,9 @@ impl<S: Storage> PartitionLog<S> {
         // After an error, the file may have the old or the new content, so fail the log.
         replaced.inspect_err(|_| self.health.fail())?;
 
-        index_bytes[2] = content.len() as u64;
-        self.segments[at] = Segment::from_existing_files(base, size, index_bytes, modified);
+        let [offset_index_bytes, time_index_bytes, _] = index_bytes;
+        let new_index_bytes = [offset_index_bytes, time_index_bytes, content.len() as u64];
+        self.segments[at] = Segment::from_existing_files(base, size, new_index_bytes, modified);
         Ok(())
     }
 

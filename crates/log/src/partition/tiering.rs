@@ -223,6 +223,8 @@ impl<S: Storage> PartitionLog<S> {
             })?;
         }
 
+        // A segment is needed if it has records that were neither copied nor deleted. Unless copying is disabled, it
+        // waits for its copy; otherwise its records leave the log.
         let is_needed = copied_to < end && self.requested_start < end;
         if is_needed && !retention.is_copy_disabled {
             return Ok(None);
@@ -254,11 +256,16 @@ impl<S: Storage> PartitionLog<S> {
         if end <= self.requested_start {
             return Ok(Some(ExpiryReason::BeforeStart));
         }
-        let (age_max, bytes_max) = match local.is_copy_disabled {
-            true if !self.config.delete => (None, None),
-            true => (self.config.retention, self.config.retention_bytes),
-            false => (local.age, local.bytes),
+
+        // Without copies, a deletion loses the records, so the topic's own retention applies.
+        let (age_max, bytes_max) = if !local.is_copy_disabled {
+            (local.age, local.bytes)
+        } else if self.config.delete {
+            (self.config.retention, self.config.retention_bytes)
+        } else {
+            (None, None)
         };
+
         let size = self.size();
         let interval = self.config.index_interval_bytes;
         let first = &mut self.segments[0];
@@ -268,7 +275,8 @@ impl<S: Storage> PartitionLog<S> {
             return Ok(Some(ExpiryReason::Age));
         }
 
-        // A producer's clock must not keep copied segments on the disk (KAFKA-20609).
+        // With a timestamp in the future, use the file's modification time instead: a producer's clock must not keep
+        // copied segments on the disk (KAFKA-20609).
         let future = now.as_millis().saturating_add(1);
         if !local.is_copy_disabled
             && age_max.is_some_and(|age| first.modified() < now.minus(age))

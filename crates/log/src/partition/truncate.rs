@@ -129,25 +129,16 @@ impl<S: Storage> PartitionLog<S> {
         let Self { segments, location, .. } = self;
         let active = segments.last_mut().expect("a log has at least one segment");
         let first_removed = active.locate(location, offset, &mut ReadWindow::default())?;
-        let mut end = match first_removed {
+        let cut = match first_removed {
             Some(located) => located.header.base_offset,
             None => active.read_end_offset(location)?,
         };
 
-        self.remove_snapshots_and_segments(&removed_segments, kept, |at| at > end)?;
-        if let Some(located) = first_removed {
-            let Self { segments, location, .. } = self;
-            let (active, older) =
-                segments.split_last_mut().expect("a log has at least one segment");
-            // The records before the truncation point must be durable before the truncation is.
-            for segment in older.iter_mut().filter(|segment| segment.is_unsynced()) {
-                sync_file(&*segment.file(location)?)?;
-            }
-            active.truncate(location, located.position, end)?;
-            // Compaction may have left a gap before the removed batch. End at the last batch, as recovery would.
-            end = active.read_end_offset(location)?;
-            self.remove_snapshots(|at| at > end)?;
-        }
+        self.remove_snapshots_and_segments(&removed_segments, kept, |at| at > cut)?;
+        let end = match first_removed {
+            Some(located) => self.truncate_active_segment(located.position, cut)?,
+            None => cut,
+        };
 
         self.truncations += 1;
         self.cursors.clear();
@@ -175,6 +166,24 @@ impl<S: Storage> PartitionLog<S> {
             },
         )?;
         Ok(())
+    }
+
+    /// Removes the active segment's batches from `position` on; the first has base offset `cut`. Returns the new log
+    /// end offset.
+    fn truncate_active_segment(&mut self, position: u64, cut: Offset) -> Result<Offset, LogError> {
+        let Self { segments, location, .. } = self;
+        let (active, older) = segments.split_last_mut().expect("a log has at least one segment");
+
+        // The records before the truncation point must be durable before the truncation is.
+        for segment in older.iter_mut().filter(|segment| segment.is_unsynced()) {
+            sync_file(&*segment.file(location)?)?;
+        }
+        active.truncate(location, position, cut)?;
+
+        // Compaction may have left a gap before the removed batch. End at the last batch, as recovery would.
+        let end = active.read_end_offset(location)?;
+        self.remove_snapshots(|at| at > end)?;
+        Ok(end)
     }
 
     // Removes the snapshots that `snapshots` selects, and then the segments, newest first, so that a crash leaves no

@@ -169,7 +169,8 @@ impl ProducerStateManager {
         let Some(entry) = self.entries.get(&producer_id) else {
             // The producer is new, or its state was lost through retention or expiration. Any sequence is then valid
             // (KIP-360), except that a producer whose epoch is bumped with each transaction must start at 0.
-            let allowed = self.allows_sequence(producer_id, first, false);
+            let has_state = false;
+            let allowed = self.allows_sequence(producer_id, first, has_state);
             let error = AppendError::OutOfOrderSequence { producer_id, first, last: None };
             return if allowed { Ok(None) } else { Err(error) };
         };
@@ -187,18 +188,14 @@ impl ProducerStateManager {
         self.check_epoch(header)?;
         let Some(current) = entry.epoch else { return Ok(None) };
 
-        let allowed = self.allows_sequence(producer_id, first, !entry.batches.is_empty());
-        let in_order = allowed
-            && if current == epoch {
-                entry.last_sequence().map_or(first == Sequence::ZERO, |last| last.plus(1) == first)
-            } else {
-                first == Sequence::ZERO
-            };
-        if in_order {
+        // Each epoch starts at sequence 0.
+        let last = if current == epoch { entry.last_sequence() } else { None };
+        let expected = last.map_or(Sequence::ZERO, |last| last.plus(1));
+        let has_state = !entry.batches.is_empty();
+        if first == expected && self.allows_sequence(producer_id, first, has_state) {
             return Ok(None);
         }
 
-        let last = if current == epoch { entry.last_sequence() } else { None };
         Err(AppendError::OutOfOrderSequence { producer_id, first, last })
     }
 

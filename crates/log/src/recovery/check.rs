@@ -143,7 +143,11 @@ impl<S: Storage> SegmentCheck<S> {
     fn scan(&mut self, file: &S::File, len: u64) -> io::Result<CheckResult> {
         let segment = &mut self.segment;
         let mut walk = VerifyingScanner::new(file, segment.base(), len);
+
+        // Note the state of the old indexes before they are reset and rebuilt.
         let [index_bytes, time_index_bytes, _] = segment.index_bytes();
+        let was_empty =
+            EmptyIndexes { offset_index: index_bytes == 0, time_index: time_index_bytes == 0 };
         segment.reset();
 
         let mut epochs: Vec<EpochBoundary> = Vec::new();
@@ -180,8 +184,6 @@ impl<S: Storage> SegmentCheck<S> {
             Some(_) => end_without_trailing_zeros(file, position, len)?,
             None => len,
         };
-        let was_empty =
-            EmptyIndexes { offset_index: index_bytes == 0, time_index: time_index_bytes == 0 };
 
         Ok(CheckResult {
             epochs,

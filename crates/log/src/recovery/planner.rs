@@ -180,6 +180,7 @@ impl<S: Storage> RecoveryPlanner<S> {
 
         let interval = self.info.config.index_interval_bytes;
         let unsynced_from = (!self.info.clean).then_some(self.info.recovery_point);
+        // Each check owns its segment, so that it can run on another thread. The segments are put back below.
         let mut checks: Vec<_> = self
             .segments
             .splice(first..end, [])
@@ -190,13 +191,17 @@ impl<S: Storage> RecoveryPlanner<S> {
         run(&mut checks);
         // Run any checks that the caller has skipped.
         checks.iter_mut().for_each(SegmentCheck::run);
-        self.may_have_gaps &= !checks.iter().any(SegmentCheck::has_failed_writes);
+        if checks.iter().any(SegmentCheck::has_failed_writes) {
+            // A gap may now be lost records, so it cannot be attributed to compaction.
+            self.may_have_gaps = false;
+        }
 
         let (segments, checked): (Vec<_>, Vec<_>) =
             checks.into_iter().map(SegmentCheck::finish).unzip();
         self.segments.splice(first..first, segments);
         for (index, checked) in (first..).zip(checked) {
-            self.apply_check_result(index, first_unflushed <= index, checked?)?;
+            let is_unflushed = first_unflushed <= index;
+            self.apply_check_result(index, is_unflushed, checked?)?;
             // Stop if this segment was truncated at a corruption, which also removes all later segments.
             if self.segments.len() < end {
                 return Ok(self.segments.len());
@@ -211,11 +216,11 @@ impl<S: Storage> RecoveryPlanner<S> {
         unsynced: bool,
         checked: CheckResult,
     ) -> Result<(), OpenError> {
-        // After a crash, the active segment is sealed before its time index is trusted, so an empty one may stay empty.
-        let is_active = !self.info.clean && index + 1 == self.segments.len();
+        let is_active_after_crash = !self.info.clean && index + 1 == self.segments.len();
         let Self { location, segments, report, epochs, steps, .. } = self;
         let segment = &mut segments[index];
         let path = location.dir.join(file_name(segment.base(), LOG_SUFFIX));
+
         // Record epochs only for unflushed segments: for an older one, `assign` would drop the valid later epochs.
         if unsynced && checked.position > 0 {
             for boundary in &checked.epochs {
@@ -236,7 +241,10 @@ impl<S: Storage> RecoveryPlanner<S> {
         // Have the rebuilt indexes synced, because startup after a clean shutdown trusts them.
         segment.set_unsynced(true);
         self.dir_unsynced = true;
-        if !is_active || !checked.was_empty.time_index {
+
+        // After a crash, the active segment is sealed before its time index is trusted, so an empty one may stay empty.
+        let may_stay_empty = is_active_after_crash && checked.was_empty.time_index;
+        if !may_stay_empty {
             segment.complete_time_index(location).map_err(|source| disk_error(&path, source))?;
         }
         if checked.was_empty.offset_index && checked.was_empty.time_index && !is_unindexed {
@@ -381,7 +389,8 @@ impl<S: Storage> RecoveryPlanner<S> {
         let dir = self.location.dir.clone();
         let to_open_error = |error| read_error(&dir, error);
         let first = self.segments.first().map(Segment::base);
-        let log_start = first.map_or(self.info.log_start, |first| first.max(self.info.log_start));
+        let requested_start = self.info.log_start;
+        let local_start = first.map_or(requested_start, |first| first.max(requested_start));
         let clean_shutdown_end = self.clean_shutdown_end();
         let mut end = match clean_shutdown_end {
             Some(end) => end,
@@ -390,25 +399,26 @@ impl<S: Storage> RecoveryPlanner<S> {
 
         self.check_nothing_is_missing(end)?;
         self.report.ends_before = Some(self.info.recovery_point).filter(|point| end < *point);
-        if self.segments.is_empty() || end < log_start {
-            self.plan_full_truncation(log_start);
-            end = log_start;
+        if self.segments.is_empty() || end < local_start {
+            self.plan_full_truncation(local_start);
+            end = local_start;
         }
 
-        self.complete_epochs(log_start..end, is_tiered).map_err(to_open_error)?;
-        let has_lost_epochs = is_tiered && self.track_lost_epochs(log_start);
+        self.complete_epochs(local_start..end, is_tiered).map_err(to_open_error)?;
+        let has_lost_epochs = is_tiered && self.track_lost_epochs(local_start);
 
         // Earlier epochs show remote records, but a follower that has just lowered its log start offset has none yet.
         let has_earlier_epochs =
-            self.epochs.entries().first().is_some_and(|(_, start)| *start < log_start);
+            self.epochs.entries().first().is_some_and(|(_, start)| *start < local_start);
         let has_remote_records =
             is_tiered && (!self.is_tiering_unknown || has_earlier_epochs || has_lost_epochs);
 
-        let start = if has_remote_records { self.info.log_start } else { log_start };
-        let (producers, snapshots) = self.rebuild_transaction_state(start..end)?;
+        // A transaction may have begun in the remote records.
+        let first_offset = if has_remote_records { requested_start } else { local_start };
+        let (producers, snapshots) = self.rebuild_transaction_state(first_offset..end)?;
 
         let Self { location, info, mut segments, epochs, steps, report, .. } = self;
-        let flushed = if info.clean { end } else { info.recovery_point.max(log_start).min(end) };
+        let flushed = if info.clean { end } else { info.recovery_point.max(local_start).min(end) };
         segments.shrink_to_fit();
         // A clean shutdown skips a log that never held a record, so such a log may never have been synced.
         let unsynced = !info.clean || (end == Offset::ZERO && segments.len() == 1);
@@ -419,8 +429,8 @@ impl<S: Storage> RecoveryPlanner<S> {
             topic_id,
             config: info.config,
             segments,
-            log_start,
-            requested_start: info.log_start,
+            log_start: local_start,
+            requested_start,
             is_tiered,
             has_lost_epochs,
             end,

@@ -177,6 +177,7 @@ fn replay_from<S: Storage>(
 
     let first = segments.partition_point(|segment| segment.base() <= from).saturating_sub(1);
     for segment in segments.iter_mut().skip(first) {
+        // A transaction from before `from` is still open. Prefer this segment's snapshot if it disagrees.
         if let Some(open) = producers.first_open_transaction_offset()
             && open < from
             && from < segment.base()
@@ -193,7 +194,8 @@ fn replay_from<S: Storage>(
         if rebuild_txn_index {
             segment.clear_txn_index();
         }
-        if segment.size() > 0 && rebuild.without_producers.binary_search(&segment.base()).is_err() {
+        let may_have_producers = rebuild.without_producers.binary_search(&segment.base()).is_err();
+        if segment.size() > 0 && may_have_producers {
             replay_segment(
                 location,
                 segment,

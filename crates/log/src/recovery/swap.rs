@@ -43,6 +43,7 @@ pub(super) fn finish_swaps<S: Storage>(
         return Ok(Vec::new());
     }
 
+    // A `.swap` file at or after the first `.cleaned` file belongs to a group that was not renamed completely.
     let (invalid, valid): (Vec<_>, Vec<_>) = swaps.into_iter().partition(|entry| {
         cleaned_from.is_some_and(|from| segment_base_of(entry, SWAP_SUFFIX) >= Some(from))
     });

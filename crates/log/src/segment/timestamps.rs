@@ -179,7 +179,11 @@ impl<F: StorageFile> Segment<F> {
             has_wrong_header |= header.max_timestamp != located.header.max_timestamp;
             TimeEntry::update_max(&mut max, &header);
             if since_index > u64::from(index_interval) {
-                entries.extend(max.filter(|max| entries.last() != Some(max)));
+                if let Some(max) = max
+                    && entries.last() != Some(&max)
+                {
+                    entries.push(max);
+                }
                 since_index = 0;
             }
             since_index += header.total_len() as u64;

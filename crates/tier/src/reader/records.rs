@@ -122,17 +122,20 @@ impl RemoteReader {
         let partition = &log.view.partition;
         // Only the first extent is read from `position`; later ones are read from their start.
         let mut position = Some(position);
-        let next = |previous: &Extent<'_>| {
+        let next_remote_extent = |previous: &Extent<'_>| {
             let end = previous.offsets.end;
             if end < log.view.local_start { log.locate(end).ok() } else { None }
         };
         let first = log.locate(extent.offsets.start).ok();
-        for extent in std::iter::successors(first, next).take(READ_AHEAD_SEGMENTS_MAX) {
+        for extent in std::iter::successors(first, next_remote_extent).take(READ_AHEAD_SEGMENTS_MAX)
+        {
             let segment = extent.segment;
             let key = CacheKey::Info(segment.id);
             let download = || self.download(partition, segment, key, Target::Info(segment.clone()));
+            // An error means that read-ahead must stop.
             let Ok(info) = cache.prefetch(key, now, download) else { return };
 
+            // Blocks can be located only once the segment's indexes are cached. Until then, all of it counts as unread.
             let mut unread = u64::from(segment.bytes);
             if let Some(Cached::Info(info)) = info {
                 let from = position

@@ -30,11 +30,13 @@ impl RemoteReader {
                 // Later markers are in the next extent, or belong to a discarded lineage.
                 let markers = extent.offsets.start..extent.offsets.end.min(local_start);
                 let aborted = info.summary.aborted_transactions();
-                let is_complete = collect_aborted(aborted, &markers, end, &mut found);
+                let is_stable_at_marker = collect_aborted(aborted, &markers, end, &mut found);
 
-                let has_ended = markers.end == extent.segment.offsets.end
+                // The search ends once no transaction from before `end` is open. The snapshot shows that only for the
+                // segment's end.
+                let is_stable_at_segment_end = markers.end == extent.segment.offsets.end
                     && info.first_open_transaction.is_none_or(|first| end <= first);
-                if is_complete || has_ended {
+                if is_stable_at_marker || is_stable_at_segment_end {
                     break;
                 }
             }

@@ -106,11 +106,11 @@ async fn collect_groups(
     let Some(before) = coordinators() else { return Ok(()) };
 
     // Without this permission, ListGroups would omit groups instead of failing.
-    if admin
+    let is_denied = admin
         .describe_quorum()
         .await
-        .is_err_and(|error| error.code() == Some(ErrorCode::ClusterAuthorizationFailed))
-    {
+        .is_err_and(|error| error.code() == Some(ErrorCode::ClusterAuthorizationFailed));
+    if is_denied {
         return Err(
             "allow the brokers' principal to describe the cluster, all topics and all groups"
                 .into(),
@@ -118,12 +118,16 @@ async fn collect_groups(
     }
 
     let listed = admin.list_groups().await?;
-    let mut failures = Failures::default();
-    if before.iter().all(|(leader, _)| leader.is_some()) && coordinators() == Some(before) {
+
+    // The list may lack the groups of a coordinator that was offline or has moved. Only a complete one shows deletions.
+    let is_complete =
+        before.iter().all(|(leader, _)| leader.is_some()) && coordinators() == Some(before);
+    if is_complete {
         let ids: std::collections::BTreeSet<_> = listed.iter().map(|group| &group.id).collect();
         backup.groups.retain(|id, _| ids.contains(id));
     }
 
+    let mut failures = Failures::default();
     for group in rotated(listed) {
         match fetch_offsets(admin, &group).await {
             Ok(saved) if saved.offsets.is_empty() => _ = backup.groups.remove(&group.id),

@@ -154,10 +154,7 @@ async fn create_topic(context: &Context) -> Result<(), Error> {
     let result = response.topics.first().ok_or("the controller's response is empty")?;
     let message = result.error_message.as_deref().unwrap_or_default();
     match ErrorCode::from_code(result.error_code).unwrap_or(ErrorCode::UnknownServerError) {
-        ErrorCode::None => {
-            Ok(())
-        }
-        ErrorCode::TopicAlreadyExists => Ok(()),
+        ErrorCode::None | ErrorCode::TopicAlreadyExists => Ok(()),
         ErrorCode::InvalidReplicationFactor => Err(format!(
             "{message} Start more brokers, or lower rlmm.config.remote.log.metadata.topic.replication.factor"
         ).into()),
@@ -188,7 +185,7 @@ async fn consume_from(context: Arc<Context>, leader: NodeId) {
     }
 }
 
-/// Fetches and applies the next records of the partitions that this broker leads.
+/// Fetches and applies the next records of the partitions that `leader` leads.
 async fn fetch(context: &Context, link: &mut BrokerLink, leader: NodeId) -> Result<(), Error> {
     let topic =
         context.node.image.load().topic(METADATA_TOPIC).cloned().ok_or("the topic was deleted")?;
@@ -221,16 +218,17 @@ async fn fetch(context: &Context, link: &mut BrokerLink, leader: NodeId) -> Resu
     let sent = context.node.clock.now();
     let response = send_downgraded(&connection, &request).await?;
 
+    // Apply the other partitions' records even if one has failed, and return the last error.
     let mut result = check_code(response.error_code);
     for data in response.responses.iter().flat_map(|topic| &topic.partitions) {
         let index = PartitionIndex::from_wire(data.partition_index).unwrap_or_default();
         let Some(position) = positions.get(&index) else { continue };
         if data.error_code == ErrorCode::OffsetOutOfRange.code() {
             restart_at_log_start(context, link, index).await?;
-        } else if data.error_code == 0 {
-            result = apply(context, topic.id, index, position.next, data, sent).and(result);
-        } else {
+        } else if data.error_code != ErrorCode::None.code() {
             result = check_code(data.error_code);
+        } else if let Err(error) = apply(context, topic.id, index, position.next, data, sent) {
+            result = Err(error);
         }
     }
     result
@@ -334,6 +332,7 @@ fn decode(
     for batch in Batches::new(records) {
         let batch = match batch {
             Ok(batch) => batch,
+            // Return what was read. If this batch is corrupt, the next fetch starts with it and fails below.
             Err(_) if from < next => break,
             // The offset of the next batch is unknown, so this one cannot be skipped.
             Err(error) => {

@@ -45,6 +45,8 @@ impl TxnShard {
         now: Now,
         request: &EndTxn,
     ) -> Result<RequestOutcome, TxnError> {
+        // `find_entry` validates the id, but borrows the whole shard. Look the entry up again, so that `spare` can
+        // change.
         self.find_entry(&request.id)?;
         let Self { ids, spare, .. } = self;
         let entry = ids.get(&request.id).ok_or(TxnError::InvalidProducerIdMapping)?;
@@ -56,6 +58,7 @@ impl TxnShard {
             return Err(TxnError::InvalidProducerIdMapping);
         }
 
+        // Ending a transaction bumps the epoch, so a retry has the previous one and must not be fenced below.
         let is_completed = matches!(stage.status(), Status::CompleteCommit | Status::CompleteAbort);
         if is_completed && producer.is_successor_of(id, epoch) {
             let is_same_outcome = is_completed_with(stage, request.outcome);
