@@ -205,6 +205,7 @@ impl Offsets {
         }
     }
 
+    /// Stores or removes the newest offset of a partition, and returns the previous one.
     fn set_newest(
         &mut self,
         group: &GroupId,
@@ -212,31 +213,38 @@ impl Offsets {
         partition: PartitionIndex,
         entry: Option<OffsetEntry>,
     ) -> Option<OffsetEntry> {
-        let old = match entry {
-            Some(entry) => {
-                let topics = self.newest.entry(group.clone()).or_default();
-                let partitions = topics.entry(topic.clone()).or_default();
-                if partitions.is_empty() {
-                    self.groups_by_topic.insert((topic.clone(), group.clone()));
-                }
-                partitions.insert(partition, entry)
-            }
-            None => {
-                let topics = self.newest.get_mut(group)?;
-                let partitions = topics.get_mut(topic)?;
-                let old = partitions.remove(&partition);
-                if partitions.is_empty() {
-                    topics.remove(topic);
-                    self.groups_by_topic.remove(&(topic.clone(), group.clone()));
-                }
-                if topics.is_empty() {
-                    self.newest.remove(group);
-                }
-                self.count -= usize::from(old.is_some());
-                return old;
-            }
-        };
+        let Some(entry) = entry else { return self.remove_newest(group, topic, partition) };
+
+        let topics = self.newest.entry(group.clone()).or_default();
+        let partitions = topics.entry(topic.clone()).or_default();
+        if partitions.is_empty() {
+            self.groups_by_topic.insert((topic.clone(), group.clone()));
+        }
+
+        let old = partitions.insert(partition, entry);
         self.count += usize::from(old.is_none());
+        old
+    }
+
+    /// Removes and returns the newest offset of a partition, and drops the maps that become empty.
+    fn remove_newest(
+        &mut self,
+        group: &GroupId,
+        topic: &Topic,
+        partition: PartitionIndex,
+    ) -> Option<OffsetEntry> {
+        let topics = self.newest.get_mut(group)?;
+        let partitions = topics.get_mut(topic)?;
+        let old = partitions.remove(&partition);
+        self.count -= usize::from(old.is_some());
+
+        if partitions.is_empty() {
+            topics.remove(topic);
+            self.groups_by_topic.remove(&(topic.clone(), group.clone()));
+        }
+        if topics.is_empty() {
+            self.newest.remove(group);
+        }
         old
     }
 }

@@ -200,6 +200,7 @@ pub(crate) fn read(
     decode(key.ok_or_else(SkipReason::null_key)?, value).map_err(SkipReason::undecodable)?
 }
 
+/// The outer error means that the bytes are malformed; the inner one, that a well-formed record has to be skipped.
 fn decode(
     key: &Bytes,
     value: Option<&Bytes>,

@@ -161,6 +161,7 @@ impl GroupShard {
                 }
             }
             Timer::Rebalance(group, member, epoch) => {
+                // Only the call for the group's type has an effect.
                 self.fence_streams_member(now, &group, &member, Some(epoch));
                 self.on_consumer_rebalance_timeout(now, &group, &member, epoch);
             }

@@ -27,6 +27,7 @@ pub(crate) fn check(operations: &[Operation], report: &mut Report) {
         let until = match outcome {
             Outcome::Acked => *ended,
             Outcome::Failed => continue,
+            // A commit without a response may take effect at any later time.
             Outcome::Unknown => MonoTime::from_nanos(u64::MAX),
         };
 

@@ -43,32 +43,16 @@ pub(crate) fn check(operations: &[Operation], report: &mut Report) -> ObservedOf
         }
     }
 
-    let mut last_read: BTreeMap<PartitionIndex, Offset> = BTreeMap::new();
+    let mut highest_read: BTreeMap<PartitionIndex, Offset> = BTreeMap::new();
     for (client, read) in reads(operations) {
         record_read(&mut states, client, read, report);
-        let last = last_read.entry(read.partition).or_default();
-        *last = read.offset.max(*last);
+        let highest = highest_read.entry(read.partition).or_default();
+        *highest = read.offset.max(*highest);
         let observation = Observation { offset: read.offset, value: read.value, client };
         observations.entry(read.partition).or_default().push(observation);
     }
 
-    for (client, sent, outcome) in sends(operations) {
-        let is_read = states.get(&sent.value).is_some_and(|state| state.read_times > 0);
-        if outcome != Outcome::Acked || is_read {
-            continue;
-        }
-
-        let later_was_read = sent.offset.is_some_and(|offset| {
-            last_read.get(&sent.partition).is_some_and(|last| offset < *last)
-        });
-        report.add_finding(Finding {
-            anomaly: if later_was_read { Anomaly::LostWrite } else { Anomaly::Unseen },
-            client,
-            partition: sent.partition,
-            offset: sent.offset,
-            value: Some(sent.value),
-        });
-    }
+    report_unread_sends(operations, &states, &highest_read, report);
 
     for state in states.values().filter(|state| state.read_times > 0) {
         *report.read_times.entry(state.read_times).or_default() += 1;
@@ -80,6 +64,32 @@ pub(crate) fn check(operations: &[Operation], report: &mut Report) -> ObservedOf
             (partition, check_offsets(partition, observations, report))
         })
         .collect()
+}
+
+/// Reports acknowledged values that no client has read. Such a value is lost if a higher offset was read.
+fn report_unread_sends(
+    operations: &[Operation],
+    states: &HashMap<Value, ValueState>,
+    highest_read: &BTreeMap<PartitionIndex, Offset>,
+    report: &mut Report,
+) {
+    for (client, sent, outcome) in sends(operations) {
+        let is_read = states.get(&sent.value).is_some_and(|state| state.read_times > 0);
+        if outcome != Outcome::Acked || is_read {
+            continue;
+        }
+
+        let later_was_read = sent.offset.is_some_and(|offset| {
+            highest_read.get(&sent.partition).is_some_and(|highest| offset < *highest)
+        });
+        report.add_finding(Finding {
+            anomaly: if later_was_read { Anomaly::LostWrite } else { Anomaly::Unseen },
+            client,
+            partition: sent.partition,
+            offset: sent.offset,
+            value: Some(sent.value),
+        });
+    }
 }
 
 const INITIAL_STATE: ValueState =
@@ -147,28 +157,19 @@ fn check_offsets(
     // This sort is cheap: each client's observations are already in offset order.
     observations.sort_by_key(|observation| observation.offset);
 
-    let mut offsets: Vec<Offset> = Vec::new();
-    let mut first: Option<&Observation> = None;
-    let mut reported = false;
-    for observation in &observations {
-        match first {
-            Some(same) if same.offset == observation.offset => {
-                if same.value != observation.value && !reported {
-                    reported = true;
-                    report.add_finding(Finding {
-                        anomaly: Anomaly::InconsistentOffsets,
-                        client: observation.client,
-                        partition,
-                        offset: Some(observation.offset),
-                        value: Some(observation.value),
-                    });
-                }
-            }
-            _ => {
-                first = Some(observation);
-                reported = false;
-                offsets.push(observation.offset);
-            }
+    let mut offsets = Vec::new();
+    for same_offset in observations.chunk_by(|one, other| one.offset == other.offset) {
+        let Some((first, others)) = same_offset.split_first() else { continue };
+        offsets.push(first.offset);
+
+        if let Some(conflict) = others.iter().find(|other| other.value != first.value) {
+            report.add_finding(Finding {
+                anomaly: Anomaly::InconsistentOffsets,
+                client: conflict.client,
+                partition,
+                offset: Some(conflict.offset),
+                value: Some(conflict.value),
+            });
         }
     }
 

@@ -60,20 +60,27 @@ impl ClusterImage {
             }
             loader.add(&Record::versioned(message, record.version()))?;
         }
-        let next_producer_id = image
-            .next_producer_id()
-            .map_or(0, ProducerId::to_wire)
-            .checked_add(PRODUCER_ID_GAP)
-            .ok_or(ApplyError::BadField { record: "ProducerIds", field: "NextProducerId" })?;
 
-        // Each branch has its own range of offsets, which serves for its producer ids too.
-        let next_producer_id = next_producer_id.max(Offset(end.0 - end.0 % OFFSET_GAP).to_wire());
+        let next_producer_id = image.recovered_next_producer_id(end)?;
         loader.add(&Record::new(ProducerIdsRecord {
             broker_id: -1,
             broker_epoch: -1,
             next_producer_id,
         }))?;
         Ok(loader.finish())
+    }
+
+    /// A producer id far above those of this image, for a recovered quorum that starts at `end`.
+    fn recovered_next_producer_id(&self, end: Offset) -> Result<i64, ApplyError> {
+        let after_gap = self
+            .next_producer_id()
+            .map_or(0, ProducerId::to_wire)
+            .checked_add(PRODUCER_ID_GAP)
+            .ok_or(ApplyError::BadField { record: "ProducerIds", field: "NextProducerId" })?;
+
+        // Each recovery of the same quorum has its own range of offsets, which serves for its producer ids too.
+        let range_start = Offset(end.0 - end.0 % OFFSET_GAP);
+        Ok(after_gap.max(range_start.to_wire()))
     }
 
     /// Whether a partition waits for the logs to be compared after a recovery, or for an eligible replica that has not

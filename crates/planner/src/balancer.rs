@@ -129,14 +129,14 @@ impl Balancer {
     ) -> BalancerOutput {
         let mut output = BalancerOutput::default();
         let hosts = BTreeSet::from_iter(cluster.partitions.values().flat_map(Partition::target));
-        let has_changed = self.observe(now, cluster, &hosts);
+        let membership_changed = self.observe(now, cluster, &hosts);
 
         let mut new_known = known.clone();
         new_known.retain(|id| cluster.brokers.get(id).is_some_and(|broker| !broker.is_draining));
 
         let triggers = self.find_triggers(now, cluster, &hosts, known, rules);
         let is_preempted = triggers.first().is_some_and(|first| self.is_preempted_by(first));
-        if (has_changed || is_preempted)
+        if (membership_changed || is_preempted)
             && let Some((trigger, progress)) = self.end_execution()
         {
             output.events.push(BalancerEvent::Abandoned(trigger, progress));
@@ -146,29 +146,41 @@ impl Balancer {
             self.start_first(now, cluster, triggers, rules, &mut output.events);
         }
 
-        if let Some(Execution { trigger, scheduler }) = &mut self.execution {
-            self.stable_since = now;
-            output.actions = scheduler.step(now, cluster);
-            let progress = scheduler.progress();
-            match trigger {
-                // If an evacuated broker returns, it is filled like a new one.
-                Trigger::Dead(ids) => new_known.retain(|id| !ids.contains(id)),
-                Trigger::Joined(ids) if progress.is_finished() && progress.failed == 0 => {
-                    new_known.extend(&*ids)
-                }
-                _ => {}
-            }
-
-            if progress.is_finished()
-                && let Some((trigger, progress)) = self.end_execution()
-            {
-                self.retry_at = if progress.failed == 0 { now } else { now.after(rules.delay) };
-                output.events.push(BalancerEvent::Finished(trigger, progress));
-            }
-        }
+        self.advance_execution(now, cluster, rules, &mut new_known, &mut output);
 
         output.known_brokers = (new_known != *known).then_some(new_known);
         output
+    }
+
+    /// Advances the running plan, if there is one, and ends it once it has finished. Updates the `known` brokers.
+    fn advance_execution(
+        &mut self,
+        now: MonoTime,
+        cluster: &Cluster,
+        rules: &BalancerRules,
+        known: &mut BTreeSet<NodeId>,
+        output: &mut BalancerOutput,
+    ) {
+        let Some(Execution { trigger, scheduler }) = &mut self.execution else { return };
+        self.stable_since = now;
+        output.actions = scheduler.step(now, cluster);
+
+        let progress = scheduler.progress();
+        match trigger {
+            // If an evacuated broker returns, it is filled like a new one.
+            Trigger::Dead(ids) => known.retain(|id| !ids.contains(id)),
+            Trigger::Joined(ids) if progress.is_finished() && progress.failed == 0 => {
+                known.extend(&*ids)
+            }
+            Trigger::Joined(_) | Trigger::FullDisk(_) | Trigger::Draining(_) => {}
+        }
+
+        if progress.is_finished()
+            && let Some((trigger, progress)) = self.end_execution()
+        {
+            self.retry_at = if progress.failed == 0 { now } else { now.after(rules.delay) };
+            output.events.push(BalancerEvent::Finished(trigger, progress));
+        }
     }
 
     /// The scheduler of the current plan.
@@ -269,7 +281,7 @@ impl Balancer {
         rules: &BalancerRules,
         events: &mut Vec<BalancerEvent>,
     ) {
-        let reported = std::mem::take(&mut self.blocked);
+        let previously_blocked = std::mem::take(&mut self.blocked);
         let is_stable = rules.delay <= now.since(self.stable_since);
 
         for trigger in triggers {
@@ -301,6 +313,8 @@ impl Balancer {
             if let Some(reason) = describe_shortfall(&plan, &goal) {
                 self.blocked.push(BalancerEvent::Blocked(trigger.clone(), reason));
             }
+
+            // An empty plan for new brokers still runs, because only a finished plan makes them known.
             if plan.moves.is_empty() && goal != Goal::Balance {
                 continue;
             }
@@ -315,9 +329,11 @@ impl Balancer {
             break;
         }
 
-        events.extend(self.blocked.iter().filter(|it| !reported.contains(it)).cloned());
+        // Report each reason only once while it lasts.
+        events.extend(self.blocked.iter().filter(|it| !previously_blocked.contains(it)).cloned());
     }
 
+    /// The reason not to act on `trigger` now, if there is one.
     fn find_objection(
         &self,
         cluster: &Cluster,
@@ -330,8 +346,10 @@ impl Balancer {
                 // Evacuated brokers still count here, so that a slowly spreading outage is not followed to its end.
                 let members = cluster.brokers.iter().filter(|(_, broker)| !broker.is_draining);
                 let (up, absent): (BTreeSet<_>, BTreeSet<_>) =
-                    members.map(|it| *it.0).partition(|id| cluster.is_up(*id));
-                let is_outage = rules.dead_brokers_max < down.len() || up.len() <= absent.len();
+                    members.map(|(id, _)| *id).partition(|id| cluster.is_up(*id));
+                let too_many_to_evacuate = self.down_since.len() > rules.dead_brokers_max;
+                let is_outage = too_many_to_evacuate || up.len() <= absent.len();
+
                 down.extend(absent);
                 is_outage.then(|| {
                     format!(

@@ -321,61 +321,71 @@ impl Layout {
 
     /// Moves a replica; `None` leaves the slot vacant.
     fn relocate(&mut self, slot: usize, to: Option<Location>) {
-        self.update_totals(slot, false);
+        self.remove_from_totals(slot);
         self.slots[slot].location = None;
         let item = self.slots[slot].item;
         assert!(to.is_none_or(|to| !self.holds(to.bin(), item)), "two replicas in one bin");
         self.slots[slot].location = to;
-        self.update_totals(slot, true);
+        self.add_to_totals(slot);
     }
 
-    fn update_totals(&mut self, slot: usize, is_added: bool) {
+    /// Subtracts a replica from the totals of its bin, group and disk. Does nothing if the slot is vacant.
+    fn remove_from_totals(&mut self, slot: usize) {
         let Slot { item, location: Some(location), position, .. } = self.slots[slot] else {
             return;
         };
-
         let Item { group, bytes, is_movable, .. } = self.items[item];
         let is_copied = self.is_copied(slot);
-        let bins = self.bins.len();
-        let bin = &mut self.bins[location.bin()];
-        let is_indexed = self.by_load.remove(&(bin.replicas, bin.bytes, location.bin()));
-        let in_group = self.groups[group].count_mut(location.bin, bins);
-        let disk = location.disk().map(|disk| &mut bin.disks[disk]);
 
-        if is_added {
-            bin.replicas += 1;
-            bin.bytes += bytes;
-            *in_group += 1;
-            if let Some(disk) = disk {
-                disk.add(bytes, is_copied);
-            }
-        } else {
+        self.change_bin(location.bin(), |bin| {
             bin.replicas -= 1;
             bin.bytes -= bytes;
-            *in_group -= 1;
-            if let Some(disk) = disk {
-                disk.remove(bytes, is_copied);
+            if let Some(disk) = location.disk() {
+                bin.disks[disk].remove(bytes, is_copied);
             }
+        });
+        *self.groups[group].count_mut(location.bin, self.bins.len()) -= 1;
 
-            if is_movable {
-                assert_eq!(
-                    bin.movable.swap_remove(position).slot,
-                    slot,
-                    "the slot's position is stale"
-                );
-                if let Some(swapped) = bin.movable.get(position) {
-                    self.slots[swapped.slot].position = position;
-                }
+        if is_movable {
+            let movable = &mut self.bins[location.bin()].movable;
+            let removed = movable.swap_remove(position);
+            assert_eq!(removed.slot, slot, "the slot's position is stale");
+            if let Some(swapped) = movable.get(position) {
+                self.slots[swapped.slot].position = position;
             }
         }
+    }
 
-        bin.version += 1;
-        if is_indexed {
-            self.by_load.insert((bin.replicas, bin.bytes, location.bin()));
-        }
+    /// Adds a replica to the totals of its bin, group and disk. Does nothing if the slot is vacant.
+    fn add_to_totals(&mut self, slot: usize) {
+        let Slot { item, location: Some(location), .. } = self.slots[slot] else { return };
+        let Item { group, bytes, is_movable, .. } = self.items[item];
+        let is_copied = self.is_copied(slot);
 
-        if is_added && is_movable {
+        self.change_bin(location.bin(), |bin| {
+            bin.replicas += 1;
+            bin.bytes += bytes;
+            if let Some(disk) = location.disk() {
+                bin.disks[disk].add(bytes, is_copied);
+            }
+        });
+        *self.groups[group].count_mut(location.bin, self.bins.len()) += 1;
+
+        if is_movable {
             self.list_as_movable(item, slot..slot + 1);
+        }
+    }
+
+    /// Changes a bin's load. `by_load` is keyed by the load, so the bin's entry, if it has one, is replaced.
+    fn change_bin(&mut self, index: usize, change: impl FnOnce(&mut Bin)) {
+        let bin = &mut self.bins[index];
+        let is_indexed = self.by_load.remove(&(bin.replicas, bin.bytes, index));
+
+        change(bin);
+        bin.version += 1;
+
+        if is_indexed {
+            self.by_load.insert((bin.replicas, bin.bytes, index));
         }
     }
 }

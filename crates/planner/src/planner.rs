@@ -27,8 +27,8 @@ pub fn plan(cluster: &Cluster, goal: &Goal) -> Plan {
     let mut plan = Plan::default();
     planner.make_required_moves(&mut plan);
 
-    let skipped = planner.select_movable();
-    let lagging = planner.find_lagging(&skipped);
+    let unmovable = planner.select_movable();
+    let lagging = planner.find_lagging(&unmovable);
 
     let layout = &mut planner.layout;
     let leaders = match goal {
@@ -47,8 +47,9 @@ pub fn plan(cluster: &Cluster, goal: &Goal) -> Plan {
         Goal::Resize(..) | Goal::Assign(_) => layout.leaders(),
     };
 
+    // An unmovable item does not count as skipped if its lagging replica has left a full disk.
     plan.skipped =
-        skipped.iter().filter(|item| layout.locations(**item).eq(layout.origins(**item))).count();
+        unmovable.iter().filter(|item| layout.locations(**item).eq(layout.origins(**item))).count();
     let moves =
         leaders.into_iter().enumerate().filter_map(|(item, leader)| planner.to_move(item, leader?));
     Plan { moves: moves.collect(), ..plan }
@@ -127,41 +128,58 @@ impl<'a> Planner<'a> {
         }
     }
 
+    /// Adds each partition to the layout as an item, with one group per topic.
     fn add_items(&mut self) {
         let mut topic = 0;
         let mut slots = Vec::new();
         for item in 0..self.partitions.len() {
             let (name, partition) = self.partitions[item];
-            topic += usize::from(item > 0 && self.partitions[item - 1].0.topic != name.topic);
+            let starts_topic = item > 0 && self.partitions[item - 1].0.topic != name.topic;
+            if starts_topic {
+                topic += 1;
+            }
 
             for id in partition.target() {
-                let bin = self.bin_of(id).expect("every replica has a bin");
-                let log = partition.final_log(id);
-                let disks = &mut self.layout.bins[bin].disks;
-                let disk = log.map(|log| log.disk).filter(|disk| *disk < disks.len());
-                // A replica that is catching up will grow. If its disk is unknown, it may be any of them.
-                let missing_bytes =
-                    partition.bytes().saturating_sub(log.map_or(0, |log| log.bytes));
-                if partition.is_moving() || !partition.isr.contains(&id) {
-                    let range = disk.map_or(0..disks.len(), |disk| disk..disk + 1);
-                    disks[range].iter_mut().for_each(|disk| disk.reserve(missing_bytes));
-                }
-                slots.push(Some(Location::new(bin, disk)));
+                slots.push(Some(self.locate_and_reserve(partition, id)));
+            }
+            if partition.is_moving() {
+                self.release_outgoing_logs(partition);
             }
 
-            for log in &partition.logs {
-                if partition.is_moving()
-                    && (partition.removing.contains(&log.broker)
-                        || partition.final_log(log.broker) != Some(log))
-                    && let Some(bin) = self.bin_of(log.broker)
-                    && let Some(disk) = self.layout.bins[bin].disks.get_mut(log.disk)
-                {
-                    disk.release(log.bytes);
-                }
-            }
-
+            // A higher replication factor adds vacant slots. Every replica starts at its origin.
             slots.resize(slots.len().max(self.factor(item)), None);
             self.layout.add_item(topic, partition.bytes(), slots.drain(..).map(|it| (it, it)));
+        }
+    }
+
+    /// Returns where the replica on broker `id` ends up, and reserves the space that it has yet to fill.
+    fn locate_and_reserve(&mut self, partition: &Partition, id: NodeId) -> Location {
+        let bin = self.bin_of(id).expect("every replica has a bin");
+        let log = partition.final_log(id);
+        let disks = &mut self.layout.bins[bin].disks;
+        let disk = log.map(|log| log.disk).filter(|disk| *disk < disks.len());
+
+        // A replica that is catching up will grow. If its disk is unknown, it may be any of them.
+        let missing_bytes = partition.bytes().saturating_sub(log.map_or(0, |log| log.bytes));
+        if partition.is_moving() || !partition.isr.contains(&id) {
+            let range = disk.map_or(0..disks.len(), |disk| disk..disk + 1);
+            disks[range].iter_mut().for_each(|disk| disk.reserve(missing_bytes));
+        }
+
+        Location::new(bin, disk)
+    }
+
+    /// Releases the space of the logs that a moving partition deletes when its move completes.
+    fn release_outgoing_logs(&mut self, partition: &Partition) {
+        for log in &partition.logs {
+            let is_outgoing = partition.removing.contains(&log.broker)
+                || partition.final_log(log.broker) != Some(log);
+            if is_outgoing
+                && let Some(bin) = self.bin_of(log.broker)
+                && let Some(disk) = self.layout.bins[bin].disks.get_mut(log.disk)
+            {
+                disk.release(log.bytes);
+            }
         }
     }
 
@@ -206,14 +224,17 @@ impl<'a> Planner<'a> {
                 Requirement { factor, must_leave: &must_leave, is_undesirable: &is_undesirable };
 
             let layout = &mut self.layout;
-            let result = partition
-                .leader
-                .ok_or(Obstacle::NoLeader)
-                .and_then(|_| layout.require(item, &rule));
-            plan.blocked.extend(result.err().map(|obstacle| (name.clone(), obstacle)));
-            if layout.rack_count(layout.locations(item))
-                < layout.rack_count(layout.origins(item)).min(factor)
-            {
+            let result = match partition.leader {
+                Some(_) => layout.require(item, &rule),
+                None => Err(Obstacle::NoLeader),
+            };
+            if let Err(obstacle) = result {
+                plan.blocked.push((name.clone(), obstacle));
+            }
+
+            let racks_before = layout.rack_count(layout.origins(item));
+            let racks_after = layout.rack_count(layout.locations(item));
+            if racks_after < racks_before.min(factor) {
                 plan.fewer_racks.push(name.clone());
             }
         }
@@ -267,6 +288,7 @@ impl<'a> Planner<'a> {
         lagging
     }
 
+    /// The move that takes an item to its planned locations, with the bin `leader` first; `None` if none is needed.
     fn to_move(&self, item: usize, leader: usize) -> Option<Move> {
         let (name, partition) = self.partitions[item];
         let layout = &self.layout;
@@ -277,7 +299,8 @@ impl<'a> Planner<'a> {
             Vec::from_iter(layout.locations(item).filter_map(|it| self.to_placement(item, it)));
 
         let is_changed = !partition.target().eq(to.iter().copied());
-        let is_included = match self.goal {
+        // With unchanged replicas, a move still follows one that is in progress, or elects the preferred leader.
+        let is_needed_anyway = match self.goal {
             Goal::Balance => {
                 let may_lead =
                     layout.items[item].is_movable && layout.bins[leader].role == Role::Balanced;
@@ -287,7 +310,7 @@ impl<'a> Planner<'a> {
             Goal::Resize(names, _) => partition.is_reassigning() && names.contains(name),
             Goal::FreeDisks | Goal::Assign(_) => false,
         };
-        if !is_changed && !is_included && placements.is_empty() {
+        if !is_changed && !is_needed_anyway && placements.is_empty() {
             return None;
         }
 
@@ -295,17 +318,14 @@ impl<'a> Planner<'a> {
             !is_changed || to.len() == self.factor(item),
             "wrong replication factor for {name}"
         );
+
+        // An item that is neither movable nor moving only changes to take a lagging replica off a full disk.
+        let frees_full_disk = !layout.items[item].is_movable && !partition.is_moving();
+        let is_required = self.must_change(item) || frees_full_disk;
         Some(Move {
             placements,
             elects_leader: *self.goal == Goal::Balance || partition.replicas.first() != to.first(),
-            // An item that is neither movable nor moving only changes to take a lagging replica off a full disk.
-            necessity: if self.must_change(item)
-                || !(layout.items[item].is_movable || partition.is_moving())
-            {
-                Necessity::Required
-            } else {
-                Necessity::Optional
-            },
+            necessity: if is_required { Necessity::Required } else { Necessity::Optional },
             ..Move::new(name, partition, to)
         })
     }

@@ -133,6 +133,7 @@ impl Scheduler {
         {
             let partition = cluster.partitions.get(&task.planned.partition);
             match partition.filter(|it| it.topic_id == task.planned.topic_id) {
+                // The topic was deleted or recreated, unless the snapshot lags.
                 None => task.expire(now, MoveState::Done, METADATA_LAG_MAX),
                 Some(partition) if task.state == MoveState::Running => {
                     task.watch(now, cluster, partition, &mut actions);
@@ -345,6 +346,7 @@ impl Task {
         }
     }
 
+    /// Advances a running move: waits for its copies, then for its placements, then for its leader election.
     fn watch(
         &mut self,
         now: MonoTime,

@@ -55,6 +55,7 @@ impl ClassicGroup {
         classic.restore_as_stable();
         classic.update_subscribed_topics();
 
+        // An assignment is encoded according to the member's metadata for the selected protocol, so this comes last.
         let protocol = classic.protocol_name.clone();
         for member in classic.members.values_mut() {
             let metadata = member.metadata(protocol.as_ref());

@@ -55,6 +55,7 @@ impl ClassicGroup {
         };
         fx.history.record(now, &self.id, joined);
 
+        // Renaming may change the leader, so keep the old one in case the replacement has to be reverted.
         let old_leader = self.leader.clone();
         let instance = request.instance.clone().expect("a static member must have an instance id");
         self.rename_member(fx, now, &instance, old, &new);
@@ -74,6 +75,7 @@ impl ClassicGroup {
         self.update_member(fx, &new, request, token);
 
         match self.state {
+            // No rebalance is needed. The response waits until the new member id is committed.
             State::Stable if self.select_protocol() == self.protocol_name => {
                 let record = records::group_metadata(self, &self.assignments());
                 let group = self.id.clone();

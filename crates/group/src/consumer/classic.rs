@@ -63,7 +63,7 @@ impl ConsumerGroup {
         id: &MemberId,
     ) -> Result<ClassicJoin, GroupError> {
         let instance = request.instance.as_ref();
-        let holder = instance.and_then(|instance| self.static_member(instance));
+        let instance_holder = instance.and_then(|instance| self.static_member(instance));
         if let Some(instance) = instance
             && !request.member.is_empty()
         {
@@ -75,14 +75,13 @@ impl ConsumerGroup {
         let consumer_subscription = consumer_protocol::parse_subscription(metadata)
             .ok_or(GroupError::InconsistentGroupProtocol)?;
 
-        let before = holder.map(|(_, member)| member).or_else(|| self.member(id));
-        let uses_consumer_protocol = |member: &Member| member.subscription.classic.is_none();
-        let downgrades = holder.is_some_and(|(_, member)| {
-            uses_consumer_protocol(member)
-                && self.classic_members + 1 == self.members.len()
-                && self.members.len() <= config.group_size_max
-                && config.consumer_migration.allows_downgrade()
+        let before = instance_holder.map(|(_, member)| member).or_else(|| self.member(id));
+        let replaces_last_consumer_member = instance_holder.is_some_and(|(_, member)| {
+            member.subscription.classic.is_none() && self.classic_members + 1 == self.members.len()
         });
+        let downgrades = replaces_last_consumer_member
+            && self.members.len() <= config.group_size_max
+            && config.consumer_migration.allows_downgrade();
 
         Ok(ClassicJoin {
             member: id.clone(),
@@ -92,7 +91,7 @@ impl ConsumerGroup {
                 &consumer_subscription,
             ),
             owned: to_topic_ids(&consumer_subscription.owned, topics),
-            replaces_static_member: request.member.is_empty() && holder.is_some(),
+            replaces_static_member: request.member.is_empty() && instance_holder.is_some(),
             downgrades,
         })
     }
@@ -195,6 +194,7 @@ impl ConsumerGroup {
         }
 
         let current = &member.current;
+        // A member that is behind must rejoin, unless it first needs this assignment to revoke partitions.
         if current.epoch < self.target_epoch && current.state != MemberState::Unrevoked {
             self.schedule_join_timeout(fx, now, id, member);
             return Err(GroupError::RebalanceInProgress);

@@ -71,36 +71,42 @@ impl ConsumerGroup {
         transactional: bool,
     ) -> Result<(), GroupError> {
         let epoch = commit.generation.map_or(Epoch(-1), |epoch| Epoch(epoch.to_wire()));
+        // A client without group management has no epoch, and may commit only to an empty group.
         if epoch < Epoch(0) && self.is_empty() {
             return Ok(());
         }
 
         let member = self.member(&commit.member).ok_or(GroupError::UnknownMemberId)?;
-        let classic = member.subscription.classic.is_some();
-        if !classic && !commit.knows_group_id_not_found && !transactional {
+        let is_classic = member.subscription.classic.is_some();
+        if !is_classic && !commit.knows_group_id_not_found && !transactional {
             return Err(GroupError::UnsupportedVersion);
         }
 
-        // Before TxnOffsetCommit v6, Java's producer treats `STALE_MEMBER_EPOCH` as fatal.
-        let stale = match classic || !commit.knows_group_id_not_found {
-            true => GroupError::IllegalGeneration,
-            false => GroupError::StaleMemberEpoch,
-        };
-        match epoch.cmp(&member.current.epoch) {
-            std::cmp::Ordering::Equal => Ok(()),
-            std::cmp::Ordering::Greater => Err(stale),
-            // An older epoch is accepted if the member has owned every partition in the commit since that epoch.
-            std::cmp::Ordering::Less => {
-                let since = |topic: TopicId, index: PartitionIndex| {
-                    member.current.assignment_epoch(topic, index).filter(|since| *since <= epoch)
-                };
-                let valid = commit.topics.iter().all(|topic| {
-                    let all = &topic.partitions;
-                    all.iter().all(|part| since(topic.topic_id, part.partition).is_some())
-                });
-                if valid { Ok(()) } else { Err(stale) }
-            }
+        // An older epoch is accepted if the member has owned every partition in the commit since that epoch.
+        let current = &member.current;
+        if epoch == current.epoch
+            || (epoch < current.epoch && Self::has_owned_since(member, commit, epoch))
+        {
+            return Ok(());
         }
+
+        // Before TxnOffsetCommit v6, Java's producer treats `STALE_MEMBER_EPOCH` as fatal.
+        if is_classic || !commit.knows_group_id_not_found {
+            Err(GroupError::IllegalGeneration)
+        } else {
+            Err(GroupError::StaleMemberEpoch)
+        }
+    }
+
+    /// Whether every partition in the commit was assigned to the member at or before `epoch`.
+    fn has_owned_since(member: &Member, commit: &OffsetCommit, epoch: Epoch) -> bool {
+        let is_owned = |topic: TopicId, index: PartitionIndex| {
+            member.current.assignment_epoch(topic, index).is_some_and(|since| since <= epoch)
+        };
+        commit
+            .topics
+            .iter()
+            .all(|topic| topic.partitions.iter().all(|it| is_owned(topic.topic_id, it.partition)))
     }
 
     /// Validates an offset fetch. Requests without a member id and epoch are always allowed.

@@ -46,6 +46,16 @@ impl From<GroupError> for RequestRejection {
     }
 }
 
+/// A change of one member's regex subscription.
+struct RegexChange {
+    old: Option<Arc<str>>,
+    new: Option<Arc<str>>,
+    /// Whether no other member subscribes to `old`.
+    is_last_subscriber: bool,
+    /// Whether no member subscribed to `new` before.
+    is_new_to_group: bool,
+}
+
 /// Validates a heartbeat against the group. A nonexistent group is passed as an empty group.
 pub(crate) fn check_heartbeat(
     group: &ConsumerGroup,
@@ -68,18 +78,19 @@ pub(crate) fn check_heartbeat(
         return Err(RequestRejection::new(GroupError::FencedMemberEpoch, text));
     }
 
-    let before = member.and_then(|member| member.subscription.regex.as_deref()).unwrap_or("");
-    match heartbeat.regex.as_deref() {
-        Some(new) if new != before && !new.is_empty() && !group.regexes.contains_key(new) => {
-            regex::compile(new).map(drop).map_err(|reason| {
-                let text = format!(
-                    "SubscribedTopicRegex `{new}` is not a valid regular expression: {reason}."
-                );
-                RequestRejection::new(GroupError::InvalidRegularExpression, text)
-            })
-        }
-        _ => Ok(()),
+    // Compile only a regex that is new to both the member and the group.
+    let old_regex = member.and_then(|member| member.subscription.regex.as_deref()).unwrap_or("");
+    if let Some(new) = heartbeat.regex.as_deref()
+        && new != old_regex
+        && !new.is_empty()
+        && !group.regexes.contains_key(new)
+        && let Err(reason) = regex::compile(new)
+    {
+        let text =
+            format!("SubscribedTopicRegex `{new}` is not a valid regular expression: {reason}.");
+        return Err(RequestRejection::new(GroupError::InvalidRegularExpression, text));
     }
+    Ok(())
 }
 
 pub(super) fn check_group_size(
@@ -253,8 +264,8 @@ impl GroupEditor<'_, ConsumerGroup> {
             self.replace_static_member(instance, id);
         }
 
-        let before = self.group.member(id).cloned().unwrap_or_default();
-        let subscription = updated_subscription(&before.subscription, heartbeat);
+        let stored = self.group.member(id).cloned().unwrap_or_default();
+        let subscription = updated_subscription(&stored.subscription, heartbeat);
         let (before, next) = self.update_member(
             id,
             subscription,
@@ -263,6 +274,7 @@ impl GroupEditor<'_, ConsumerGroup> {
             Some(view),
         );
 
+        // A client sends all fields after an error or a timeout, when it may have missed an assignment.
         let is_full_request = heartbeat.rebalance_timeout.is_some()
             && (heartbeat.topics.is_some() || heartbeat.regex.is_some())
             && heartbeat.owned.is_some();
@@ -288,42 +300,23 @@ impl GroupEditor<'_, ConsumerGroup> {
     ) -> (Member, Arc<CurrentAssignment>) {
         let before = self.group.member(id).cloned().unwrap_or_default();
         let names_changed = subscription.topics != before.subscription.topics;
-        let old_regex = before.subscription.regex().cloned();
-        let new_regex = subscription.regex().cloned();
         let regex_changed = subscription.regex.as_deref().unwrap_or("")
             != before.subscription.regex.as_deref().unwrap_or("");
 
-        // Count the subscribers before the new subscription is stored.
-        let subscriber_count =
-            |regex: &Arc<str>| self.group.regexes.get(regex).copied().unwrap_or(0);
-        let is_last_subscriber = old_regex.as_ref().is_some_and(|old| subscriber_count(old) == 1);
-        let new_to_group = new_regex.as_ref().is_some_and(|new| subscriber_count(new) == 0);
-
-        let mut assignor_changed = false;
-        if subscription != *before.subscription || self.group.member(id).is_none() {
-            let old_assignor = self.effective_assignor();
-            self.apply(Change::Subscription(id.clone(), Some(subscription)));
-            assignor_changed = self.effective_assignor() != old_assignor;
-        }
-
-        // A regex that is not resolved yet matches no topics, so it does not bump the group epoch here.
-        let mut regex_takes_effect = false;
-        if regex_changed {
-            if let Some(old) = &old_regex
-                && is_last_subscriber
-            {
-                self.apply(Change::Regex(old.clone(), None));
-            }
-            regex_takes_effect = match &new_regex {
-                Some(new) => !new_to_group && self.group.resolved.contains_key(new),
-                None => old_regex.is_some(),
-            };
-        }
+        // This counts the subscribers, so it must come before the new subscription is stored.
+        let regex_change =
+            regex_changed.then(|| self.plan_regex_change(&before.subscription, &subscription));
+        let assignor_changed = self.store_subscription(id, &before.subscription, subscription);
+        let regex_takes_effect = match &regex_change {
+            Some(change) => self.apply_regex_change(change),
+            None => false,
+        };
 
         // Resolving a regex needs the topics that the client may describe (`view`). Only ConsumerGroupHeartbeat
         // requests provide them, so a classic member's request never starts a resolution.
         if let Some(view) = view {
-            self.schedule_regex_resolution(regex_changed && new_to_group, view);
+            let has_new_regex = regex_change.is_some_and(|change| change.is_new_to_group);
+            self.schedule_regex_resolution(has_new_regex, view);
         }
 
         let bump_epoch = names_changed || regex_takes_effect || assignor_changed;
@@ -340,6 +333,43 @@ impl GroupEditor<'_, ConsumerGroup> {
             self.group.member(id).map(|member| member_session_timeout(self.fx, self.group, member));
         self.fx.start_session(self.now, &self.group.id, id, timeout.unwrap_or_default());
         (before, next)
+    }
+
+    /// Stores a subscription if it has changed or the member is new. Returns whether the group's assignor has changed.
+    fn store_subscription(&mut self, id: &MemberId, old: &Subscription, new: Subscription) -> bool {
+        if new == *old && self.group.member(id).is_some() {
+            return false;
+        }
+
+        let old_assignor = self.effective_assignor();
+        self.apply(Change::Subscription(id.clone(), Some(new)));
+        self.effective_assignor() != old_assignor
+    }
+
+    fn plan_regex_change(&self, old: &Subscription, new: &Subscription) -> RegexChange {
+        let subscriber_count =
+            |regex: &Arc<str>| self.group.regexes.get(regex).copied().unwrap_or(0);
+        RegexChange {
+            old: old.regex().cloned(),
+            new: new.regex().cloned(),
+            is_last_subscriber: old.regex().is_some_and(|regex| subscriber_count(regex) == 1),
+            is_new_to_group: new.regex().is_some_and(|regex| subscriber_count(regex) == 0),
+        }
+    }
+
+    /// Removes the old regex if it has no subscriber left. Returns whether the change takes effect at once; a regex
+    /// that is not resolved yet matches no topics, so it does not.
+    fn apply_regex_change(&mut self, change: &RegexChange) -> bool {
+        if let Some(old) = &change.old
+            && change.is_last_subscriber
+        {
+            self.apply(Change::Regex(old.clone(), None));
+        }
+
+        match &change.new {
+            Some(new) => !change.is_new_to_group && self.group.resolved.contains_key(new),
+            None => change.old.is_some(),
+        }
     }
 
     /// Replaces a static member's id; the member keeps its assignment.
@@ -409,16 +439,17 @@ impl GroupEditor<'_, ConsumerGroup> {
         self.fx.counters.consumer_rebalances += 1;
     }
 
+    /// Moves the member one step towards its target assignment, and returns its current assignment.
     fn reconcile(
         &mut self,
         id: &MemberId,
-        changed: bool,
+        subscription_changed: bool,
         owned: Option<&[(TopicId, Vec<PartitionIndex>)]>,
     ) -> Arc<CurrentAssignment> {
         let group = &*self.group;
         let Some(member) = group.member(id) else { return Arc::default() };
         let current = member.current.clone();
-        if !changed && current.is_reconciled_to(group.target_epoch) {
+        if !subscription_changed && current.is_reconciled_to(group.target_epoch) {
             return current;
         }
 
@@ -427,7 +458,7 @@ impl GroupEditor<'_, ConsumerGroup> {
             current: &current,
             target_epoch: group.target_epoch,
             target: group.targets.get(id).unwrap_or(&empty_target),
-            subscription_changed: changed,
+            subscription_changed,
             subscribed: group.subscribed_topic_ids(&member.subscription, self.topics),
             partition_epochs: &group.partition_epochs,
             owned,
@@ -445,16 +476,17 @@ impl GroupEditor<'_, ConsumerGroup> {
             return current;
         }
 
-        let timeout = member.subscription.rebalance_timeout_ms;
-        let timeout = Duration::from_millis(u64::try_from(timeout).unwrap_or(0));
-        let is_classic = member.subscription.classic.is_some();
-        if is_classic {
-            // Classic members have join and sync timeouts instead of a revocation timeout.
-        } else if next.state == MemberState::Unrevoked {
-            let timer = Timer::Rebalance(group.id.clone(), id.clone(), next.epoch);
-            self.fx.timers.schedule(self.now.mono.after(timeout), timer);
-        } else {
-            self.fx.timers.cancel(&TimerKey::Rebalance(group.id.clone(), id.clone()));
+        // Classic members have join and sync timeouts instead of a revocation timeout.
+        if member.subscription.classic.is_none() {
+            if next.state == MemberState::Unrevoked {
+                let timeout_ms =
+                    u64::try_from(member.subscription.rebalance_timeout_ms).unwrap_or(0);
+                let deadline = self.now.mono.after(Duration::from_millis(timeout_ms));
+                let timer = Timer::Rebalance(group.id.clone(), id.clone(), next.epoch);
+                self.fx.timers.schedule(deadline, timer);
+            } else {
+                self.fx.timers.cancel(&TimerKey::Rebalance(group.id.clone(), id.clone()));
+            }
         }
 
         self.apply(Change::Current(id.clone(), Some(next.clone())));

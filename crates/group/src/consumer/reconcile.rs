@@ -80,8 +80,6 @@ impl Reconciliation<'_> {
         let current = self.current;
         let mut retained = AssignedPartitions::new();
         let mut revoked = AssignedPartitions::new();
-        let mut newly_assigned = AssignedPartitions::new();
-        let mut unreleased = false;
 
         for (topic, held) in &current.assigned {
             let target =
@@ -92,6 +90,37 @@ impl Reconciliation<'_> {
             insert_nonempty(&mut retained, *topic, retain);
             insert_nonempty(&mut revoked, *topic, revoke);
         }
+
+        // The member gets no new partitions, and stays at `epoch`, until it has revoked the others.
+        if !revoked.is_empty() && self.owns_any(&revoked) {
+            return CurrentAssignment {
+                epoch,
+                previous_epoch: current.epoch,
+                state: MemberState::Unrevoked,
+                assigned: retained,
+                revoking: revoked,
+            };
+        }
+
+        let (newly_assigned, state) = self.acquire_free_partitions();
+        let mut assigned = retained;
+        for (topic, partitions) in newly_assigned {
+            assigned.entry(topic).or_default().merge(&partitions, |_, later| later);
+        }
+        CurrentAssignment {
+            epoch: self.target_epoch,
+            previous_epoch: current.epoch,
+            state,
+            assigned,
+            revoking: AssignedPartitions::new(),
+        }
+    }
+
+    /// Returns the target partitions that the member lacks and can have now, and its state once it has them.
+    fn acquire_free_partitions(&self) -> (AssignedPartitions, MemberState) {
+        let current = self.current;
+        let mut newly_assigned = AssignedPartitions::new();
+        let mut state = MemberState::Stable;
 
         for (topic, target) in self.target {
             if !self.subscribed.contains(topic) {
@@ -105,7 +134,7 @@ impl Reconciliation<'_> {
                 // If another member still owns the partition, wait for its release. A partition that this member itself
                 // is revoking can be reassigned to it immediately.
                 if taken.seek(index) && !pending_revocation.seek(index) {
-                    unreleased = true;
+                    state = MemberState::Unreleased;
                 } else {
                     free.push((index, self.target_epoch));
                 }
@@ -113,22 +142,7 @@ impl Reconciliation<'_> {
             insert_nonempty(&mut newly_assigned, *topic, free);
         }
 
-        let next = |progress, epoch, assigned, revoking| CurrentAssignment {
-            epoch,
-            previous_epoch: current.epoch,
-            state: progress,
-            assigned,
-            revoking,
-        };
-        if !revoked.is_empty() && self.owns_any(&revoked) {
-            return next(MemberState::Unrevoked, epoch, retained, revoked);
-        }
-
-        for (topic, partitions) in newly_assigned {
-            retained.entry(topic).or_default().merge(&partitions, |_, later| later);
-        }
-        let progress = if unreleased { MemberState::Unreleased } else { MemberState::Stable };
-        next(progress, self.target_epoch, retained, AssignedPartitions::new())
+        (newly_assigned, state)
     }
 }
 

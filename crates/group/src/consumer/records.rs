@@ -181,6 +181,7 @@ pub(crate) fn read(
     Ok(match id {
         PARTITION_METADATA => {
             let key = ConsumerGroupPartitionMetadataKey::decode(reader, 0)?;
+            // The value is unused, and is decoded only to detect corruption.
             value.map(read_versioned::<ConsumerGroupPartitionMetadataValue>).transpose()?;
             (to_group_id(&key.group_id), Change::LegacyMetadata(value.is_some()))
         }
@@ -231,6 +232,7 @@ pub(crate) fn read(
                 Change::Regex(Arc::from(&*key.regular_expression), resolved),
             )
         }
+        // `METADATA`, the only other id of a consumer record.
         _ => {
             let key = ConsumerGroupMetadataKey::decode(reader, 0)?;
             let value = value.map(read_versioned::<ConsumerGroupMetadataValue>).transpose()?;

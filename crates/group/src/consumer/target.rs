@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_types::{TopicId, java_string_hash};
+use ottla_types::{PartitionIndex, TopicId, java_string_hash};
 
 use super::assignor::{Assignor, GroupSpec, MemberSpec};
 use super::member::{Partitions, Subscription};
@@ -74,27 +74,38 @@ impl ConsumerGroup {
 
         let mut members = BTreeMap::new();
         for (id, member) in &self.members {
-            let mut before = Partitions::new();
-            for (topic, previous) in self.targets.get(id).into_iter().flat_map(|all| all.iter()) {
-                let Some(free) = free.get_mut(topic) else { continue };
-                let previous: PartitionSet = previous
-                    .iter()
-                    .filter(|index| {
-                        let slot = usize::try_from(index.0).ok().and_then(|at| free.get_mut(at));
-                        slot.is_some_and(std::mem::take)
-                    })
-                    .collect();
-                if !previous.is_empty() {
-                    before.insert(*topic, previous);
-                }
-            }
+            let previous_target = match self.targets.get(id) {
+                Some(target) => Self::take_free_partitions(target, &mut free),
+                None => Partitions::new(),
+            };
 
             let topics = self.subscribed_topic_ids(&member.subscription, topics);
             let instance = member.subscription.instance.clone();
-            members.insert(id.clone(), MemberSpec { instance, topics, previous_target: before });
+            members.insert(id.clone(), MemberSpec { instance, topics, previous_target });
         }
 
         GroupSpec { members, partitions, homogeneous: self.is_homogeneous() }
+    }
+
+    /// Returns the partitions of `target` that exist and are still `free`, and marks them as taken.
+    fn take_free_partitions(
+        target: &Partitions,
+        free: &mut BTreeMap<TopicId, Vec<bool>>,
+    ) -> Partitions {
+        let mut claimed = Partitions::new();
+        for (topic, partitions) in target {
+            let Some(free) = free.get_mut(topic) else { continue };
+            let claim = |index: &PartitionIndex| {
+                let is_free = usize::try_from(index.0).ok().and_then(|at| free.get_mut(at));
+                is_free.is_some_and(|is_free| std::mem::replace(is_free, false))
+            };
+
+            let partitions: PartitionSet = partitions.iter().filter(claim).collect();
+            if !partitions.is_empty() {
+                claimed.insert(*topic, partitions);
+            }
+        }
+        claimed
     }
 }
 

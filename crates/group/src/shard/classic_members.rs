@@ -41,19 +41,19 @@ impl GroupShard {
         };
         group.check_classic_admission(&fx.config, &request, &member)?;
 
-        let is_new = request.member.is_empty() && request.instance.is_none();
-        if is_new && request.member_id_required {
+        let is_new_dynamic_member = request.member.is_empty() && request.instance.is_none();
+        if is_new_dynamic_member && request.member_id_required {
             fx.reject_join(token, &member, GroupError::MemberIdRequired);
             return Ok(());
         }
 
-        let before = group.epoch;
-        let is_member = group.member(&member).is_some();
+        let old_epoch = group.epoch;
+        let was_member = group.member(&member).is_some();
         let join = group.check_classic_join(&fx.config, &*topics.image, &request, &member)?;
         let downgrades = join.downgrades;
         let epoch = edit.join_classic(join);
 
-        if !is_member {
+        if !was_member {
             let joined = GroupChange::Joined {
                 member: member.clone(),
                 client_id: request.client_id,
@@ -62,12 +62,12 @@ impl GroupShard {
             edit.fx.history.record(now, &request.group, joined);
         }
 
-        let name = request.protocols.first().map(|(name, _)| name.clone());
+        let protocol_name = request.protocols.first().map(|(name, _)| name.clone());
         let response = Response::JoinGroup(JoinGroupResponse {
             member,
             generation: Generation::from_wire(epoch.0),
             protocol_type: Some(request.protocol_type),
-            protocol_name: name,
+            protocol_name,
             ..JoinGroupResponse::default()
         });
         let reply = Some((token, response));
@@ -77,11 +77,11 @@ impl GroupShard {
                 ClassicGroup::from_consumer(edit.group, &BTreeSet::new(), &*edit.topics.image, now)
         {
             let GroupEditor { group, records, ops, .. } = edit;
-            let stale = group.is_target_stale();
-            self.downgrade(now, classic, records, ops, reply, stale);
+            let needs_rebalance = group.is_target_stale();
+            self.downgrade(now, classic, records, ops, reply, needs_rebalance);
         } else {
             edit.finish(reply);
-            self.record_rebalance_progress(now, &request.group, before);
+            self.record_rebalance_progress(now, &request.group, old_epoch);
         }
         Ok(())
     }

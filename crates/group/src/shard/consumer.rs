@@ -31,9 +31,10 @@ impl GroupShard {
         };
 
         let mut edit = self.edit_or_create::<ConsumerGroup>(now, &heartbeat.group);
-        let epoch = edit.group.epoch;
+        let old_epoch = edit.group.epoch;
         let is_new = edit.group.member(&heartbeat.member).is_none();
 
+        // When a classic group is upgraded, the heartbeat must already see its members.
         if let Some(converted) = &converted {
             edit.import_classic_members(converted);
         }
@@ -43,8 +44,27 @@ impl GroupShard {
         }
         let response = Response::ConsumerGroupHeartbeat(Ok(response));
 
+        if let Some(change) = Self::membership_change(heartbeat, is_new) {
+            edit.fx.history.record(now, &heartbeat.group, change);
+        }
+
+        let reply = Some((token, response));
+        if heartbeat.beat == HeartbeatKind::Leave {
+            self.record_rebalance_progress(now, &heartbeat.group, old_epoch);
+
+            // The member is removed in an edit of its own, which may downgrade the group, and which sends the reply.
+            let gone = BTreeSet::from([heartbeat.member.clone()]);
+            self.fence_consumers(now, &heartbeat.group, &gone, reply);
+        } else {
+            edit.finish(reply);
+            self.record_rebalance_progress(now, &heartbeat.group, old_epoch);
+        }
+    }
+
+    /// The entry that a heartbeat adds to the group's history, if any. `is_new` is true if the sender was not a member.
+    fn membership_change(heartbeat: &ConsumerGroupHeartbeat, is_new: bool) -> Option<GroupChange> {
         let member = heartbeat.member.clone();
-        let change = match heartbeat.beat {
+        match heartbeat.beat {
             HeartbeatKind::Join if is_new => Some(GroupChange::Joined {
                 member,
                 client_id: heartbeat.client_id.clone(),
@@ -53,19 +73,6 @@ impl GroupShard {
             HeartbeatKind::Leave => Some(GroupChange::Left(member, None)),
             HeartbeatKind::LeaveForNow => Some(GroupChange::Away(member)),
             HeartbeatKind::Join | HeartbeatKind::Stay(_) => None,
-        };
-        if let Some(change) = change {
-            edit.fx.history.record(now, &heartbeat.group, change);
-        }
-
-        let reply = Some((token, response));
-        if heartbeat.beat == HeartbeatKind::Leave {
-            self.record_rebalance_progress(now, &heartbeat.group, epoch);
-            let gone = BTreeSet::from([heartbeat.member.clone()]);
-            self.fence_consumers(now, &heartbeat.group, &gone, reply);
-        } else {
-            edit.finish(reply);
-            self.record_rebalance_progress(now, &heartbeat.group, epoch);
         }
     }
 
@@ -78,7 +85,8 @@ impl GroupShard {
         let not_found = |text: String| RequestRejection::new(GroupError::GroupIdNotFound, text);
         let joining = heartbeat.beat == HeartbeatKind::Join;
 
-        let (group, members) = match self.groups.get(id) {
+        // If the heartbeat creates the consumer group, check it against a preview of that group.
+        let (preview, converted) = match self.groups.get(id) {
             Some(Group::Consumer(group)) => {
                 return check_heartbeat(group, &self.fx.config, heartbeat).map(|()| None);
             }
@@ -102,7 +110,8 @@ impl GroupShard {
         if !self.is_within_group_limit(id) {
             return Err(GroupError::CoordinatorNotAvailable.into());
         }
-        check_heartbeat(&group, &self.fx.config, heartbeat).map(|()| members)
+        check_heartbeat(&preview, &self.fx.config, heartbeat)?;
+        Ok(converted)
     }
 
     pub(super) fn describe_consumer_groups(&mut self, groups: Vec<GroupId>, token: Token) {

@@ -55,6 +55,7 @@ impl GroupShard {
         if let Some(group) = self.groups.get_as::<G>(id) {
             if G::is_group_tombstone(&change) {
                 self.groups.replay_remove(id);
+                // Offsets that outlive their group need a simple group to belong to.
                 if G::KIND != GroupKind::Share && self.offsets.newest_group_offsets(id).is_some() {
                     self.ensure_group(id);
                 }

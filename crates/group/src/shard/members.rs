@@ -50,6 +50,7 @@ impl GroupShard {
             Some(Group::Streams(group)) if !group.is_empty() => {
                 return Err((MemberId::default(), GroupError::InconsistentGroupProtocol));
             }
+            // There is no group, or an empty one of another type, so only a new member may join.
             _ if !member.is_empty() => return Err((member, GroupError::UnknownMemberId)),
             Some(Group::Consumer(_) | Group::Streams(_)) | None => {}
         }

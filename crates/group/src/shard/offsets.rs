@@ -38,8 +38,8 @@ impl GroupShard {
         producer: Option<TransactionProducer>,
         token: Token,
     ) {
-        let create = match self.check_commit(now, &request, producer.is_some()) {
-            Ok(create) => create,
+        let creates_group = match self.check_commit(now, &request, producer.is_some()) {
+            Ok(creates_group) => creates_group,
             Err(error) => {
                 let request = crate::api::Request::OffsetCommit(request);
                 self.fx.reply(token, crate::error_response::reject(request, error));
@@ -49,7 +49,7 @@ impl GroupShard {
 
         let mut records = Vec::new();
         let mut ops = Vec::new();
-        if create {
+        if creates_group {
             let group = ClassicGroup::new(request.group.clone(), now.wall);
             self.groups.create(request.group.clone(), Group::Classic(Box::new(group)));
             ops.push(JournalOp::GroupCreated(request.group.clone()));
@@ -83,7 +83,7 @@ impl GroupShard {
         let response = Response::OffsetCommit(results);
         if records.is_empty() {
             // No offset was stored, so undo the group's creation: without a record, it would not survive a restart.
-            if create {
+            if creates_group {
                 self.groups.undo_create(&request.group);
             }
             self.fx.reply(token, response);
@@ -264,6 +264,7 @@ impl GroupShard {
             obsolete.extend(stored.map(|(group, index, _)| (group.clone(), topic.clone(), index)));
         }
 
+        // A tombstone also removes the stored offset, so write none if that belongs to another topic of this name.
         for (key, value) in self.offsets.pending() {
             let (group, topic, partition) = key;
             let stored = self.offsets.get(ReadIsolation::Newest, group, topic, *partition);

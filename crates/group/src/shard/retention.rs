@@ -34,31 +34,31 @@ impl GroupShard {
         self.schedule_retention_check(now);
     }
 
+    /// Removes the expired offsets of a group, and the group too if it is unused and has no offsets left.
     fn expire_group_offsets(&mut self, id: &GroupId, now: Now) {
         let Some(group) = self.groups.get(id) else { return };
 
         let mut expired = Vec::new();
-        let mut all_expired = !self.offsets.has_pending(id);
+        let mut keeps_offsets = self.offsets.has_pending(id);
         if let Some(topics) = self.offsets.newest_group_offsets(id) {
             let Some(start) = retention_start(group) else { return };
             for (topic, partitions) in topics {
                 let subscribed = is_subscribed(group, topic);
                 for (partition, entry) in partitions {
-                    let has_pending_commit = || self.offsets.is_pending(id, topic, *partition);
                     if !subscribed
                         && self.is_expired(&entry.value, start, now.wall)
-                        && !has_pending_commit()
+                        && !self.offsets.is_pending(id, topic, *partition)
                     {
                         expired.push((topic.clone(), *partition));
                     } else {
-                        all_expired = false;
+                        keeps_offsets = true;
                     }
                 }
             }
         }
 
-        // A pending member is about to join, so its group is still in use.
         let unused = match group {
+            // A pending member is about to join, so its group is still in use.
             Group::Classic(group) => {
                 matches!(group.state(), State::Empty) && !group.has_pending_joins()
             }
@@ -74,7 +74,7 @@ impl GroupShard {
             self.remove_offset(id, &topic, partition, &mut records, &mut ops);
             self.fx.counters.offset_expirations += 1;
         }
-        if all_expired && unused {
+        if unused && !keeps_offsets {
             self.remove_group(id, &mut records, &mut ops);
         }
 

@@ -82,23 +82,27 @@ impl GroupShard {
         id: &GroupId,
         request: &ShareRequest,
     ) -> Result<(), RequestRejection> {
+        if id.is_empty() {
+            return Err(GroupError::InvalidGroupId.into());
+        }
+
         let not_found =
             |text: String| Err(RequestRejection::new(GroupError::GroupIdNotFound, text));
-        let creates = match request {
+        let may_create = match request {
             ShareRequest::Heartbeat(heartbeat) => heartbeat.epoch == Epoch(0),
-            other => matches!(other, ShareRequest::Reset(_)),
+            ShareRequest::Reset(_) => true,
+            _ => false,
         };
 
-        let new = ShareGroup::new(id.clone());
+        let empty_group = ShareGroup::new(id.clone());
         let group = match self.groups.get(id) {
-            _ if id.is_empty() => return Err(GroupError::InvalidGroupId.into()),
             Some(Group::Share(group)) => &**group,
             Some(_) => return not_found(format!("Group {id} is not a share group.")),
-            None if !creates => return not_found(format!("Group {id} not found.")),
+            None if !may_create => return not_found(format!("Group {id} not found.")),
             None if !self.is_within_group_limit(id) => {
                 return Err(GroupError::CoordinatorNotAvailable.into());
             }
-            None => &new,
+            None => &empty_group,
         };
 
         match request {

@@ -27,6 +27,7 @@ impl GroupShard {
             }
             StreamsRequest::IdentifiedHeartbeat(heartbeat, identity) => {
                 match self.handle_streams_heartbeat(now, id, &heartbeat, &identity, token) {
+                    // An accepted heartbeat has sent its own reply.
                     Ok(()) => return,
                     Err(rejection) => rejection.into_response(),
                 }
@@ -55,7 +56,6 @@ impl GroupShard {
         identity: &StreamsIdentity,
         token: Token,
     ) -> Result<(), HeartbeatRejection> {
-        let new = StreamsGroup::new(id.clone());
         let is_join = heartbeat.epoch == Epoch(0);
         let existing = match self.groups.get(id) {
             Some(Group::Streams(group)) => Some(&**group),
@@ -68,8 +68,9 @@ impl GroupShard {
             other => return Err(HeartbeatRejection::Group(group_not_found_error(id, other))),
         };
 
+        let empty_group = StreamsGroup::new(id.clone());
         let topology = check_heartbeat(
-            existing.unwrap_or(&new),
+            existing.unwrap_or(&empty_group),
             &self.fx.config,
             &mut self.topics,
             now,
@@ -79,7 +80,7 @@ impl GroupShard {
 
         let mut edit = self.edit_or_create::<StreamsGroup>(now, id);
         let member = heartbeat.member.clone();
-        let before = edit.group.epoch();
+        let old_epoch = edit.group.epoch();
 
         if heartbeat.epoch == Epoch::LEFT {
             edit.fx.history.record(now, id, GroupChange::Left(member, None));
@@ -99,7 +100,7 @@ impl GroupShard {
         let has_changed = !edit.records.is_empty();
         edit.finish(Some((token, Response::Streams(Ok(response)))));
         if has_changed {
-            self.record_rebalance_progress(now, id, before);
+            self.record_rebalance_progress(now, id, old_epoch);
         }
         Ok(())
     }

@@ -36,6 +36,7 @@ fn assign_to_subscribers(
     before: &[PartitionSet],
     after: &mut [PartitionSet],
 ) {
+    // With more members than partitions, each partition has several slots, so that every member gets one.
     let members_per_partition = members.len().div_ceil(partitions.len());
     let slots = members_per_partition * partitions.len();
     let mut capacity: BTreeMap<_, _> =
@@ -70,6 +71,7 @@ fn assign_to_subscribers(
         free.extend(with_capacity.map(|(key, _)| *key));
     }
 
+    // Fill each remaining quota with partitions that the member does not have yet.
     for (member, quota) in unfilled {
         let Some(assigned) = after.get_mut(member) else { continue };
         for _ in 0..quota {

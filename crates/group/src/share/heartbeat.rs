@@ -85,30 +85,11 @@ impl GroupEditor<'_, ShareGroup> {
         let before = self.group.assigned_to(&member);
         let subscription_changed = self.update_subscription(heartbeat);
         let version = Some(self.topics.image.version());
-        let mut work = ShareStatePartitions::default();
-        let mut is_up_to_date = self.group.up_to_date_version == version;
-        if !is_up_to_date {
-            let names = self.group.subscribed_topics();
-            let hash = self.topics.group_hash(names.iter());
-            if subscription_changed
-                || hash != self.group.metadata_hash()
-                || self.group.has_unassigned_partitions(self.topics, &names)
-            {
-                self.fx.share_rebalances += 1;
-                self.bump_epoch(hash);
-            }
-
-            self.update_target_assignment(&names, times.assignment_interval);
-            let missing = self.group.uninitialized_partitions(&*self.topics.image, &names);
-            let is_target_current = self.group.epoch() <= self.group.assignment_epoch();
-            is_up_to_date = missing.is_empty() && is_target_current;
-
-            let may_retry =
-                self.group.work_retry_deadline.is_none_or(|until| until <= self.now.mono);
-            if !missing.is_empty() && may_retry {
-                work = self.begin_initializing(missing);
-            }
-        }
+        let (is_up_to_date, work) = if self.group.up_to_date_version == version {
+            (true, ShareStatePartitions::default())
+        } else {
+            self.update_group(subscription_changed, times.assignment_interval)
+        };
 
         // Resend the assignment to a joining member, and to one whose old epoch shows that it missed a response.
         let has_stale_epoch = self
@@ -117,6 +98,7 @@ impl GroupEditor<'_, ShareGroup> {
             .get(&member)
             .is_none_or(|current| current.member_epoch != heartbeat.epoch.0);
         let (epoch, assigned) = self.reconcile(&member);
+        // Every change to the group resets this field, so set it after the last one.
         self.group.up_to_date_version = if is_up_to_date { version } else { None };
         self.fx.start_session(self.now, &self.group.id, &member, times.session_timeout);
 
@@ -132,6 +114,39 @@ impl GroupEditor<'_, ShareGroup> {
         let response =
             ConsumerGroupHeartbeatResponse { member, epoch, interval: Some(interval), assignment };
         (response, work)
+    }
+
+    /// Brings the group epoch and the target assignment up to date with the topic metadata. Returns whether nothing is
+    /// left to assign or initialize, and the partitions to initialize now.
+    fn update_group(
+        &mut self,
+        subscription_changed: bool,
+        assignment_interval: Duration,
+    ) -> (bool, ShareStatePartitions) {
+        let names = self.group.subscribed_topics();
+        let hash = self.topics.group_hash(names.iter());
+        if subscription_changed
+            || hash != self.group.metadata_hash()
+            || self.group.has_unassigned_partitions(self.topics, &names)
+        {
+            self.fx.share_rebalances += 1;
+            self.bump_epoch(hash);
+        }
+        self.update_target_assignment(&names, assignment_interval);
+
+        let missing = self.group.uninitialized_partitions(&*self.topics.image, &names);
+        if missing.is_empty() {
+            let is_target_current = self.group.epoch() <= self.group.assignment_epoch();
+            return (is_target_current, ShareStatePartitions::default());
+        }
+
+        let may_retry = self.group.work_retry_deadline.is_none_or(|until| until <= self.now.mono);
+        let work = if may_retry {
+            self.begin_initializing(missing)
+        } else {
+            ShareStatePartitions::default()
+        };
+        (false, work)
     }
 
     /// Removes a member that has left or whose session has expired.
@@ -183,14 +198,14 @@ impl GroupEditor<'_, ShareGroup> {
         let last = WallTime::from_millis(
             group.target_epoch.as_ref().map_or(0, |it| it.assignment_timestamp),
         );
-        if group.epoch() <= group.assignment_epoch()
-            || (last..last.plus(min_interval)).contains(&self.now.wall)
-        {
+        let is_too_soon = (last..last.plus(min_interval)).contains(&self.now.wall);
+        if group.epoch() <= group.assignment_epoch() || is_too_soon {
             return;
         }
 
         let initialized = group.initialized_partitions();
-        let shared = names.iter().filter_map(|name| {
+        // For each topic, its initialized partitions and the indexes of its subscribers in `group.members`.
+        let topics = names.iter().filter_map(|name| {
             let id = self.topics.image.find(name)?.id;
             let is_subscriber = |member: &Member| {
                 member.subscribed_topic_names.iter().any(|topic| topic.as_str() == name.as_str())
@@ -203,7 +218,7 @@ impl GroupEditor<'_, ShareGroup> {
 
         let ids = Vec::from_iter(group.members.keys().cloned());
         let before = Vec::from_iter(ids.iter().map(|id| group.target_assignment_of(id)));
-        let after = assignor::assign(shared, &before);
+        let after = assignor::assign(topics, &before);
 
         for ((id, before), after) in ids.into_iter().zip(before).zip(after) {
             if before != after || !self.group.targets.contains_key(&id) {

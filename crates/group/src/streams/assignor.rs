@@ -116,17 +116,21 @@ impl<'a> AssignmentBuilder<'a> {
         let threads = self.thread_slots.len();
         let quota = tasks.len() / threads;
         let mut remainder = tasks.len() % threads;
+        // The tasks above the quota are shared out among the processes, by their thread counts.
         let mut process_remainder = Vec::from_iter(
             self.processes.iter().map(|process| (remainder * process.len()).div_ceil(threads)),
         );
         let mut unassigned = tasks.to_vec();
 
+        // Each pass assigns the tasks that its placement allows, and leaves the others to the next, looser one.
         for placement in [Placement::SameThread, Placement::ProcessWithState, Placement::Any] {
             if placement == Placement::Any {
                 // Sort by subtopology, so that each one is spread across the threads.
                 unassigned.sort();
             }
-            unassigned.retain(|task| {
+
+            let mut remaining = Vec::new();
+            for task in unassigned {
                 // A thread may exceed the quota by one task, while its process's share of the remainder lasts.
                 let has_capacity = |thread: usize| {
                     let (process, _) = self.thread_slots[thread];
@@ -134,8 +138,9 @@ impl<'a> AssignmentBuilder<'a> {
                     let may_exceed = remainder > 0 && process_remainder[process] > 0;
                     load < quota || (load == quota && may_exceed)
                 };
-                let Some(thread) = self.find_active_thread(task, placement, has_capacity) else {
-                    return true;
+                let Some(thread) = self.find_active_thread(&task, placement, has_capacity) else {
+                    remaining.push(task);
+                    continue;
                 };
 
                 if self.assignment[thread].len() == quota {
@@ -143,9 +148,9 @@ impl<'a> AssignmentBuilder<'a> {
                     remainder -= 1;
                     process_remainder[process] -= 1;
                 }
-                self.assign_task(thread, TaskRole::Active, task);
-                false
-            });
+                self.assign_task(thread, TaskRole::Active, &task);
+            }
+            unassigned = remaining;
         }
 
         assert!(unassigned.is_empty(), "every active task must be assigned");

@@ -9,7 +9,7 @@ use ottla_codec::Str;
 use ottla_types::WallTime;
 
 use super::assignor::{self, StreamThread};
-use super::reconcile::{MemberState, as_active};
+use super::reconcile::{CurrentAssignment, MemberState, as_active};
 use super::regex::{ExpandedTopology, has_regex};
 use super::topology::{ResolvedTopology, topologies_equal, validate};
 use super::{Change, Member, Metadata, StreamsGroup, TargetEpoch, Topology};
@@ -158,19 +158,8 @@ fn check_member(
         }
     }
 
-    let is_valid_epoch = group.current_assignments.get(member).is_some_and(|current| {
-        // The previous epoch is accepted too, because the response with the current epoch may have been lost.
-        let is_subset = |owned: &Tasks| {
-            owned.iter().all(|key @ (_, task)| {
-                current.assigned.contains_key(key)
-                    || current.assigned.contains_key(&as_active(task))
-            })
-        };
-        heartbeat.epoch == current.epoch
-            || (heartbeat.epoch == current.previous_epoch
-                && current.epoch != Epoch::AWAY
-                && heartbeat.owned.as_ref().is_some_and(is_subset))
-    });
+    let current = group.current_assignments.get(member);
+    let is_valid_epoch = current.is_some_and(|current| accepts_epoch(current, heartbeat));
 
     if heartbeat.epoch.0 > 0 && !is_valid_epoch {
         let text = format!(
@@ -180,6 +169,22 @@ fn check_member(
         return Err(RequestRejection::new(GroupError::FencedMemberEpoch, text));
     }
     Ok(())
+}
+
+/// Whether the heartbeat has the member's epoch. The previous epoch is accepted too, because the response with the
+/// current one may have been lost, but only if the member reports no task outside its current assignment.
+fn accepts_epoch(current: &CurrentAssignment, heartbeat: &StreamsHeartbeat) -> bool {
+    if heartbeat.epoch == current.epoch {
+        return true;
+    }
+    if heartbeat.epoch != current.previous_epoch || current.epoch == Epoch::AWAY {
+        return false;
+    }
+
+    let Some(owned) = &heartbeat.owned else { return false };
+    owned.iter().all(|key @ (_, task)| {
+        current.assigned.contains_key(key) || current.assigned.contains_key(&as_active(task))
+    })
 }
 
 impl StreamsGroup {
@@ -224,36 +229,33 @@ impl StreamsGroup {
         resolved: &ResolvedTopology,
         delay: Option<&str>,
     ) -> Vec<(StreamsStatus, String)> {
-        let epochs = self
-            .members
-            .get(id)
-            .map(|it| it.topology_epoch)
-            .zip(self.topology.as_ref().map(|it| it.epoch));
-        let stale = epochs.filter(|(member_epoch, newest)| member_epoch < newest).map(|(member_epoch, newest)| {
+        let mut statuses = Vec::new();
+
+        if let (Some(member), Some(topology)) = (self.members.get(id), &self.topology)
+            && member.topology_epoch < topology.epoch
+        {
             let text = format!(
-                "The member's topology epoch {member_epoch} is behind the group's topology epoch {newest}."
+                "The member's topology epoch {} is behind the group's topology epoch {}.",
+                member.topology_epoch, topology.epoch
             );
-            (StreamsStatus::StaleTopology, text)
-        });
+            statuses.push((StreamsStatus::StaleTopology, text));
+        }
 
-        let delayed = delay.map(|cause| {
-            (
-                StreamsStatus::AssignmentDelayed,
-                format!("Assignment delayed due to the configured {cause}."),
-            )
-        });
+        if let Some(cause) = delay {
+            let text = format!("Assignment delayed due to the configured {cause}.");
+            statuses.push((StreamsStatus::AssignmentDelayed, text));
+        }
 
-        let shutdown = self.shutdown_requested_by.as_ref().map(|member| {
+        statuses.extend(resolved.not_ready_status.clone());
+
+        if let Some(member) = &self.shutdown_requested_by {
             let text = format!(
                 "Member {member} encountered a fatal error and requested a shutdown of the entire application."
             );
-            (StreamsStatus::ShutdownApplication, text)
-        });
+            statuses.push((StreamsStatus::ShutdownApplication, text));
+        }
 
-        [stale, delayed, resolved.not_ready_status.clone(), shutdown]
-            .into_iter()
-            .flatten()
-            .collect()
+        statuses
     }
 }
 
@@ -279,18 +281,12 @@ impl GroupEditor<'_, StreamsGroup> {
         if let Some(reported) = &heartbeat.offsets {
             self.group.update_task_offsets(id, reported, &resolved);
         }
-        let has_changed =
+        let needs_new_epoch =
             self.update_member(heartbeat, instance) || self.group.has_caught_up(id, &settings);
 
-        if let Some(new) = self.group.new_topology(heartbeat) {
-            self.apply(Change::Topology(Some(new.clone())));
-        }
-        let previous = self.group.resolved_topology.replace(resolved.clone());
-        if previous.is_none_or(|previous| previous.hash != resolved.hash) {
-            self.group.endpoints = None;
-        }
+        self.update_topology(heartbeat, &resolved);
 
-        self.update_epoch(has_changed, &resolved, &settings);
+        self.update_epoch(needs_new_epoch, &resolved, &settings);
         let delay = self.update_target_assignment(&resolved, &settings);
         let is_up_to_date = self.reconcile(heartbeat, &settings);
 
@@ -324,6 +320,18 @@ impl GroupEditor<'_, StreamsGroup> {
             endpoints: (endpoints_epoch != heartbeat.endpoints_epoch).then_some(endpoints),
             missing_topics: resolved.missing_internal_topics.clone(),
             needs_topology_description,
+        }
+    }
+
+    /// Stores the heartbeat's topology if it is new, and caches the resolved one.
+    fn update_topology(&mut self, heartbeat: &StreamsHeartbeat, resolved: &Arc<ResolvedTopology>) {
+        if let Some(new) = self.group.new_topology(heartbeat) {
+            self.apply(Change::Topology(Some(new.clone())));
+        }
+
+        let previous = self.group.resolved_topology.replace(resolved.clone());
+        if previous.is_none_or(|previous| previous.hash != resolved.hash) {
+            self.group.endpoints = None;
         }
     }
 

@@ -87,9 +87,11 @@ impl StreamsGroup {
         let target_epoch = self.assignment_epoch();
 
         let is_new = !self.current_assignments.contains_key(id);
-        if (old.is_reconciled_to(target_epoch) && !is_new)
-            || old.may_still_own(&old.revoking, owned)
-        {
+        if !is_new && old.is_reconciled_to(target_epoch) {
+            return None;
+        }
+        // Wait until the member has completed the revocation in progress.
+        if old.may_still_own(&old.revoking, owned) {
             return None;
         }
 
@@ -99,6 +101,7 @@ impl StreamsGroup {
             target.contains(key) || target.contains(&as_active(task))
         };
 
+        // Tasks that have left the target are revoked before any new task is assigned.
         let (mut assigned, revoking): (AssignedTasks, AssignedTasks) =
             old.assigned.clone().into_iter().partition(|(key, _)| is_in_target(key));
         if old.may_still_own(&revoking, owned) {
@@ -121,6 +124,7 @@ impl StreamsGroup {
 
         for key @ (role, task) in target {
             if !assigned.contains_key(key) && self.can_acquire_task(id, *role, task) {
+                // The new role replaces a standby or warm-up role for the same task.
                 for old_role in [TaskRole::Standby, TaskRole::Warmup] {
                     assigned.remove(&(old_role, task.clone()));
                 }

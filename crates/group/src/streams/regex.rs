@@ -57,8 +57,9 @@ impl ExpandedTopology {
         let mut topology = topology.clone();
         let mut matches = Vec::new();
         for subtopology in &mut topology.subtopologies {
+            // For each expression, the indexes in `source_topics` of the topics that it matches.
             let mut indexes = BTreeMap::<i16, Vec<i16>>::new();
-            for (at, pattern) in (0..).zip(&subtopology.source_topic_regex) {
+            for (regex_index, pattern) in (0..).zip(&subtopology.source_topic_regex) {
                 let regex = compile(pattern).map_err(|error| {
                     format!("Source topic pattern {pattern:.200} is invalid: {error}.")
                 })?;
@@ -66,7 +67,7 @@ impl ExpandedTopology {
                     if view.is_authorized(name) && taken.insert(name) {
                         let index = i16::try_from(subtopology.source_topics.len())
                             .map_err(|_| "A subtopology has more than 32,768 source topics.")?;
-                        indexes.entry(at).or_default().push(index);
+                        indexes.entry(regex_index).or_default().push(index);
                         subtopology.source_topics.push(name.as_str().into());
                         matches.push(name.as_str().into());
                     }
@@ -75,7 +76,10 @@ impl ExpandedTopology {
 
             for group in &mut subtopology.copartition_groups {
                 // `validate` has checked that no expression is listed twice.
-                let matched = group.source_topic_regex.iter().filter_map(|at| indexes.remove(at));
+                let matched = group
+                    .source_topic_regex
+                    .iter()
+                    .filter_map(|regex_index| indexes.remove(regex_index));
                 group.source_topics.extend(matched.flatten());
             }
         }

@@ -85,29 +85,34 @@ pub(super) fn validate(topology: &Topology) -> Result<(), String> {
             ));
         }
 
-        let problem = if !ids.insert(id) {
-            "is defined more than once"
-        } else if input_topics(subtopology).next().is_none()
-            && subtopology.source_topic_regex.is_empty()
-        {
-            "has no source topic"
-        } else if internal_topics(subtopology).any(|topic| topic.partitions < 0) {
-            "has a topic with a negative partition count"
-        } else if subtopology
-            .copartition_groups
-            .iter()
-            .any(|group| copartitioned_topics(subtopology, group).is_none())
-        {
-            "has a copartition group that refers to a topic that it does not read"
-        } else if !has_valid_regex_indexes(subtopology) {
-            "has copartition groups with an unknown or repeated regular expression"
-        } else {
-            continue;
-        };
-        return Err(format!("Subtopology {id} {problem}."));
+        if !ids.insert(id) {
+            return Err(format!("Subtopology {id} is defined more than once."));
+        }
+        if let Some(problem) = find_problem(subtopology) {
+            return Err(format!("Subtopology {id} {problem}."));
+        }
     }
 
     Ok(())
+}
+
+/// What is wrong with a subtopology's topics, as the end of a sentence about it.
+fn find_problem(subtopology: &Subtopology) -> Option<&'static str> {
+    if input_topics(subtopology).next().is_none() && subtopology.source_topic_regex.is_empty() {
+        return Some("has no source topic");
+    }
+    if internal_topics(subtopology).any(|topic| topic.partitions < 0) {
+        return Some("has a topic with a negative partition count");
+    }
+
+    let groups = &subtopology.copartition_groups;
+    if groups.iter().any(|group| copartitioned_topics(subtopology, group).is_none()) {
+        return Some("has a copartition group that refers to a topic that it does not read");
+    }
+    if !has_valid_regex_indexes(subtopology) {
+        return Some("has copartition groups with an unknown or repeated regular expression");
+    }
+    None
 }
 
 fn has_valid_regex_indexes(subtopology: &Subtopology) -> bool {
@@ -178,6 +183,7 @@ impl ResolvedTopology {
             resolved.not_ready_status = Some((StreamsStatus::IncorrectlyPartitionedTopics, text));
         }
 
+        // The limit also applies to a topology that is not ready, so check it before clearing the tasks.
         let task_count: i64 = resolved.tasks.values().map(|(count, _)| i64::from(*count)).sum();
         if task_count > TASKS_MAX {
             return Err(format!("The topology has more than {TASKS_MAX} tasks."));
@@ -266,24 +272,30 @@ fn repartition_topic_partition_counts(
     let fixed = repartition_sources().filter(|it| it.partitions != 0);
     let mut counts: PartitionCounts = fixed.map(|it| (it.name.clone(), it.partitions)).collect();
 
+    // A sink gets the largest count among its writer's inputs, which may be sinks too. Repeat until nothing changes.
     let mut unresolved =
         Vec::from_iter(subtopologies.iter().filter(|it| !it.repartition_sink_topics.is_empty()));
     while !unresolved.is_empty() {
-        let before = unresolved.len();
-        unresolved.retain(|subtopology| {
+        let mut remaining = Vec::new();
+        for &subtopology in &unresolved {
             let sources =
                 subtopology.source_topics.iter().filter_map(|name| partition_count(topics, name));
             let decided =
                 subtopology.repartition_source_topics.iter().filter_map(|it| counts.get(&it.name));
-            let Some(count) = sources.chain(decided.copied()).max() else { return true };
+            let Some(count) = sources.chain(decided.copied()).max() else {
+                remaining.push(subtopology);
+                continue;
+            };
+
             for sink in &subtopology.repartition_sink_topics {
                 counts.entry(sink.clone()).or_insert(count);
             }
-            false
-        });
-        if unresolved.len() == before {
+        }
+
+        if remaining.len() == unresolved.len() {
             break;
         }
+        unresolved = remaining;
     }
 
     match repartition_sources().find(|it| !counts.contains_key(&it.name)) {

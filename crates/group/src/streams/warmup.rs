@@ -64,14 +64,16 @@ impl StreamsGroup {
         layout: &ResolvedTopology,
         settings: &StreamsSettings,
     ) {
-        let before = active_owners(&self.targets);
+        let old_owners = active_owners(&self.targets);
         let process = |id: &MemberId| self.process_of(id);
 
-        let mut moves = Vec::new();
+        let mut deferred_moves = Vec::new();
         for (task, to) in active_owners(targets) {
-            let Some(from) = before.get(&task).filter(|from| process(from) != process(&to)) else {
+            let Some(from) = old_owners.get(&task) else { continue };
+            if process(from) == process(&to) {
                 continue;
-            };
+            }
+
             let is_warming = self
                 .targets
                 .get(&to)
@@ -85,18 +87,19 @@ impl StreamsGroup {
                 && !self.is_within_recovery_lag(&to, &task, settings)
             {
                 let is_new_move = !is_warming;
-                moves.push((is_new_move, task, from, to));
+                deferred_moves.push((is_new_move, task, from, to));
             }
         }
-        // `false` sorts first, so the tasks that are already warming up keep their warm-up tasks.
-        moves.sort();
 
-        let mut threads: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        // `false` sorts first, so the tasks that are already warming up keep their warm-up tasks.
+        deferred_moves.sort();
+
+        let mut threads_by_process: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for id in self.members.keys() {
-            threads.entry(process(id)).or_default().push(id);
+            threads_by_process.entry(process(id)).or_default().push(id);
         }
 
-        for (position, (_, task, from, to)) in moves.into_iter().enumerate() {
+        for (position, (_, task, from, to)) in deferred_moves.into_iter().enumerate() {
             if let Some(tasks) = targets.get_mut(&to) {
                 tasks.remove(&(TaskRole::Active, task.clone()));
                 if position < settings.warmups {
@@ -105,7 +108,7 @@ impl StreamsGroup {
             }
 
             // The current owner keeps the task, so no thread of its process may have it as a standby.
-            for thread in threads.get(&process(from)).into_iter().flatten() {
+            for thread in threads_by_process.get(&process(from)).into_iter().flatten() {
                 let Some(tasks) = targets.get_mut(*thread) else { continue };
                 tasks.remove(&(TaskRole::Standby, task.clone()));
                 if *thread == from {

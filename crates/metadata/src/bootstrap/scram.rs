@@ -86,7 +86,8 @@ impl Bootstrap {
     }
 }
 
-fn parse(argument: &str, salt: [u8; 16]) -> Result<Record, ScramArgumentError> {
+/// Parses one `--add-scram` argument. `default_salt` is used if the argument has no salt.
+fn parse(argument: &str, default_salt: [u8; 16]) -> Result<Record, ScramArgumentError> {
     use ScramArgumentError as E;
     let (mechanism, config) = argument.trim().split_once('=').ok_or(E::NoEqualsSign)?;
     let mechanism = ScramMechanism::from_name(mechanism).ok_or(E::Mechanism)?;
@@ -101,9 +102,9 @@ fn parse(argument: &str, salt: [u8; 16]) -> Result<Record, ScramArgumentError> {
         Some(text) => text.parse().map_err(|_| E::Iterations(text.to_owned()))?,
     };
     let password = parts.remove("password");
-    let salted = parts.remove("saltedpassword");
+    let given_salted = parts.remove("saltedpassword");
 
-    if password.is_none() && salted.is_none() {
+    if password.is_none() && given_salted.is_none() {
         return Err(E::Missing("one of 'password' or 'saltedpassword'"));
     }
     if password.is_none() && given_salt.is_none() {
@@ -119,15 +120,15 @@ fn parse(argument: &str, salt: [u8; 16]) -> Result<Record, ScramArgumentError> {
         return Err(E::IterationsRange("<= 16384", mechanism));
     }
 
-    let salt = given_salt.map_or_else(|| Bytes::copy_from_slice(&salt), Bytes::from);
-    let salted = match (password, salted) {
-        (Some(""), _) => return Err(E::Empty),
+    let salt = given_salt.map_or_else(|| Bytes::copy_from_slice(&default_salt), Bytes::from);
+    let salted = match password {
+        Some("") => return Err(E::Empty),
         // A password takes precedence over a salted password.
-        (Some(password), _) => {
+        Some(password) => {
             mechanism.salted_password(&Secret::from(password), &salt, iterations.unsigned_abs())
         }
-        (None, salted) => {
-            let decoded = BASE64.decode(salted.unwrap_or_default());
+        None => {
+            let decoded = BASE64.decode(given_salted.unwrap_or_default());
             Bytes::from(decoded.map_err(|_| E::SaltedPassword)?)
         }
     };

@@ -69,6 +69,7 @@ impl ControllerOperation<'_> {
             self.handle_previous_shutdown(&request);
         }
 
+        // A repeated registration keeps its epoch and state. A new process starts fenced, with a new epoch.
         let current = if same_incarnation { existing.as_ref() } else { None };
         let epoch = current.map_or(BrokerEpoch(self.base_offset.0), |current| current.epoch);
         let mut directories = request.log_dirs;
@@ -127,34 +128,26 @@ impl ControllerOperation<'_> {
     /// Checks that the broker supports every finalized feature level.
     fn check_registered_features(&self, request: &RegisterBroker) -> Result<(), ApiError> {
         let kraft = (Feature::Kraft.name().to_owned(), self.kraft_version);
-        let finalized: Vec<(String, i16)> =
-            self.image.features().iter().map(|(n, l)| (n.clone(), *l)).chain([kraft]).collect();
-
-        let check = |name: &str, range: VersionRange| {
-            let level =
-                finalized.iter().find(|(feature, _)| feature == name).map_or(0, |(_, l)| *l);
-            if range.contains(level) {
-                return Ok(());
-            }
-            let text = format!(
-                "Unable to register because the broker does not support finalized version \
-                 {level} of {name}. The broker wants a version between {} and {}, inclusive.",
-                range.min, range.max
-            );
-            Err(ApiError::new(ErrorCode::UnsupportedVersion, text))
-        };
+        let finalized: Vec<(String, i16)> = self
+            .image
+            .features()
+            .iter()
+            .map(|(name, level)| (name.clone(), *level))
+            .chain([kraft])
+            .collect();
 
         for (name, range) in &request.features {
-            check(name, *range)?;
+            check_finalized_level(&finalized, name, *range)?;
         }
         if !request.features.contains_key(METADATA_VERSION) {
             let text = format!("Request features do not contain '{METADATA_VERSION}'");
             return Err(ApiError::new(ErrorCode::InvalidRegistration, text));
         }
 
+        // A broker supports only level 0 of a feature that it does not list.
         for (name, level) in &finalized {
             if *level != 0 && !request.features.contains_key(name) {
-                check(name, VersionRange::DISABLED)?;
+                check_finalized_level(&finalized, name, VersionRange::DISABLED)?;
             }
         }
         Ok(())
@@ -241,7 +234,7 @@ impl ControllerOperation<'_> {
             return Err(ApiError::new(ErrorCode::StaleBrokerEpoch, text));
         };
         self.check_broker_epoch(node, request.epoch)?;
-        let is_first = self.hints.heartbeat_senders.insert(node);
+        let is_first_heartbeat = self.hints.heartbeat_senders.insert(node);
 
         let has_leaderships = self.image.indexes().has_leaderships(node);
         let state = self.sessions.state(node);
@@ -256,36 +249,45 @@ impl ControllerOperation<'_> {
             }
         }
         self.sessions.record_heartbeat(node, next.is_fenced(), request.metadata_offset);
-        if self.version.supports_directory_assignment() {
-            self.handle_failed_directories(node, request.epoch, &request.offline_dirs);
-        }
-        if self.version.supports_cordoned_directories()
-            && let Some(cordoned) = &request.cordoned_dirs
-        {
-            self.handle_cordoned_directories(node, request.epoch, cordoned);
-        }
+        self.update_directories(request);
 
         // A broker without log reports may be the last known leader that an election has waited for.
-        if is_first && next == state && self.image.is_active(node) {
+        if is_first_heartbeat && next == state && self.image.is_active(node) {
             let leaderless = self.image.indexes().leaderless().iter().copied().collect();
             self.update_leaders_and_isrs(BrokerEvent::Unfenced(node), leaderless);
         }
         self.run_unclean_recovery();
         self.enforce_maintenance(node);
+
+        // The other brokers must apply all records of this heartbeat before the broker may stop, so this comes last.
         let in_controlled_shutdown = next == BrokerState::ControlledShutdown;
         if in_controlled_shutdown {
             let end = self.base_offset.plus(self.records.len() as u64);
-            self.sessions.enter_controlled_shutdown(node, Offset(end.0.saturating_sub(1)));
+            let last_offset = Offset(end.0.saturating_sub(1));
+            self.sessions.enter_controlled_shutdown(node, last_offset);
         }
         if next == BrokerState::ShutdownNow {
             self.sessions.end(node, request.epoch);
         }
+
         Ok(Response::Heartbeat(HeartbeatReply {
             caught_up: request.metadata_offset >= Some(registered_at),
             fenced: next.is_fenced(),
             in_controlled_shutdown,
             should_shut_down: next == BrokerState::ShutdownNow,
         }))
+    }
+
+    /// Applies the failed and cordoned log directories of a heartbeat, if the metadata version supports them.
+    fn update_directories(&mut self, request: &Heartbeat) {
+        if self.version.supports_directory_assignment() {
+            self.handle_failed_directories(request.node, request.epoch, &request.offline_dirs);
+        }
+        if self.version.supports_cordoned_directories()
+            && let Some(cordoned) = &request.cordoned_dirs
+        {
+            self.handle_cordoned_directories(request.node, request.epoch, cordoned);
+        }
     }
 
     pub(super) fn unregister_broker(&mut self, node: NodeId) -> Result<Response, ApiError> {
@@ -401,7 +403,7 @@ impl ControllerOperation<'_> {
         partitions: Vec<(TopicId, PartitionIndex)>,
     ) {
         for (topic, partition) in partitions {
-            // A clone of the topic would make `push` copy the topic's map nodes for every partition.
+            // Borrow the topic: a clone would make `push` copy the topic's map nodes for every partition.
             let Some(image) = self.image.topic_by_id(topic) else { continue };
             let Some(state) = image.partitions.get(&partition) else { continue };
             let mut change = PartitionChangeBuilder::new(state, topic, partition);
@@ -419,13 +421,11 @@ impl ControllerOperation<'_> {
                 BrokerEvent::Unfenced(node) => filter.included = Some(node),
             }
 
+            // An unclean election may have to wait. It is then deferred, if the change leaves the partition leaderless.
             let mut delay = None;
             if self.allows_unclean_election(&image.name, state) {
-                delay = self.unclean_election_delay(
-                    (topic, partition),
-                    state,
-                    filter.excluded.or(filter.excluded_unclean),
-                );
+                let leaving = filter.excluded.or(filter.excluded_unclean);
+                delay = self.unclean_election_delay((topic, partition), state, leaving);
                 if delay.is_none() {
                     change.election = Election::Unclean;
                 }
@@ -441,4 +441,24 @@ impl ControllerOperation<'_> {
             }
         }
     }
+}
+
+/// Checks that the `range` that a broker supports includes the feature's finalized level, which is 0 by default.
+fn check_finalized_level(
+    finalized: &[(String, i16)],
+    name: &str,
+    range: VersionRange,
+) -> Result<(), ApiError> {
+    let level =
+        finalized.iter().find(|(feature, _)| feature == name).map_or(0, |(_, level)| *level);
+    if range.contains(level) {
+        return Ok(());
+    }
+
+    let text = format!(
+        "Unable to register because the broker does not support finalized version \
+         {level} of {name}. The broker wants a version between {} and {}, inclusive.",
+        range.min, range.max
+    );
+    Err(ApiError::new(ErrorCode::UnsupportedVersion, text))
 }

@@ -19,6 +19,15 @@ const MIN_ISR: &str = "min.insync.replicas";
 const CORDONED: &str = "cordoned.log.dirs";
 const VALUE_LEN_MAX: usize = 32_767;
 
+/// The kind of request that changes a resource's configs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ConfigOrigin {
+    /// The same operation creates the resource.
+    Creation,
+    /// The resource must exist. `forwarded` is true if the request came through a broker.
+    Alteration { forwarded: bool },
+}
+
 impl ControllerOperation<'_> {
     /// IncrementalAlterConfigs.
     pub(super) fn alter_configs(&mut self, request: &AlterConfigs) -> Result<Response, ApiError> {
@@ -31,7 +40,8 @@ impl ControllerOperation<'_> {
                 add_duplicate_error(resource, &mut results);
                 continue;
             }
-            let records = self.incremental_alter_records(resource, ops, false, request.forwarded);
+            let origin = ConfigOrigin::Alteration { forwarded: request.forwarded };
+            let records = self.incremental_alter_records(resource, ops, origin);
             let records = records.map(|records| all.extend(records));
             results.push((resource.clone(), records));
         }
@@ -46,33 +56,46 @@ impl ControllerOperation<'_> {
     ) -> Result<Response, ApiError> {
         let names = request.resources.iter().map(|(resource, _)| resource);
         let duplicates = find_duplicates(names);
+        let origin = ConfigOrigin::Alteration { forwarded: request.forwarded };
+
         let mut results: Vec<(ConfigResource, Outcome)> = Vec::new();
-        let mut all = Vec::new();
+        let mut records = Vec::new();
         for (resource, configs) in &request.resources {
             if duplicates.contains(resource) {
                 add_duplicate_error(resource, &mut results);
                 continue;
             }
 
-            let current = self.image.config(resource).cloned().unwrap_or_default();
-            let requested: BTreeSet<&String> = configs.iter().map(|(name, _)| name).collect();
-            let mut changes: Vec<(String, Option<String>)> = configs
-                .iter()
-                .filter(|(name, value)| {
-                    resource.kind == ConfigKind::Broker || current.get(name) != value.as_ref()
-                })
-                .cloned()
-                .collect();
-            let removed = current.keys().filter(|name| !requested.contains(name));
-            changes.extend(removed.map(|name| (name.clone(), None)));
-
-            let checked = self.check_config(resource, &changes, false, request.forwarded);
-            let checked = checked.map(|()| all.extend(config_records(resource, &changes)));
-            results.push((resource.clone(), checked));
+            let changes = self.replacement_changes(resource, configs);
+            let outcome = self.check_config(resource, &changes, origin);
+            if outcome.is_ok() {
+                records.extend(config_records(resource, &changes));
+            }
+            results.push((resource.clone(), outcome));
         }
 
-        self.push_configs(all, request.validate_only);
+        self.push_configs(records, request.validate_only);
         Ok(Response::ConfigsAltered(results))
+    }
+
+    /// The changes that leave the resource with exactly `configs`. A value of `None` removes a config.
+    fn replacement_changes(
+        &self,
+        resource: &ConfigResource,
+        configs: &[(String, Option<String>)],
+    ) -> Vec<(String, Option<String>)> {
+        let current = self.image.config(resource).cloned().unwrap_or_default();
+        let mut changes = Vec::new();
+        for (name, value) in configs {
+            if writes_unchanged_values(resource) || current.get(name) != value.as_ref() {
+                changes.push((name.clone(), value.clone()));
+            }
+        }
+
+        let requested: BTreeSet<&String> = configs.iter().map(|(name, _)| name).collect();
+        let removed = current.keys().filter(|name| !requested.contains(name));
+        changes.extend(removed.map(|name| (name.clone(), None)));
+        changes
     }
 
     fn push_configs(&mut self, records: Vec<Record>, validate_only: bool) {
@@ -105,14 +128,12 @@ impl ControllerOperation<'_> {
             .collect()
     }
 
-    /// Builds the records that alter the configs of one resource. `newly_created` is true if the same operation creates
-    /// the resource.
+    /// Builds the records that alter the configs of one resource.
     pub(super) fn incremental_alter_records(
         &self,
         resource: &ConfigResource,
         ops: &[(String, ConfigOp)],
-        newly_created: bool,
-        forwarded: bool,
+        origin: ConfigOrigin,
     ) -> Result<Vec<Record>, ApiError> {
         let current = self.image.config(resource).cloned().unwrap_or_default();
         let mut changes = Vec::new();
@@ -136,14 +157,14 @@ impl ControllerOperation<'_> {
                     )?)
                 }
             };
-            if old != new || resource.kind == ConfigKind::Broker {
+            if old != new || writes_unchanged_values(resource) {
                 changes.push((name.clone(), new));
             }
         }
 
-        self.check_config(resource, &changes, newly_created, forwarded)?;
+        self.check_config(resource, &changes, origin)?;
         let mut records = config_records(resource, &changes);
-        if newly_created {
+        if origin == ConfigOrigin::Creation {
             records.extend(self.build_clear_elr_records(&records));
         }
         Ok(records)
@@ -182,38 +203,32 @@ impl ControllerOperation<'_> {
         Ok(parts.join(","))
     }
 
+    /// Validates each change, and then the configs that result from all of them.
     fn check_config(
         &self,
         resource: &ConfigResource,
         changes: &[(String, Option<String>)],
-        newly_created: bool,
-        forwarded: bool,
+        origin: ConfigOrigin,
     ) -> Outcome {
         let invalid = |text: String| ApiError::new(ErrorCode::InvalidConfig, text);
-        // Reject invalid broker configs with INVALID_REQUEST, as Kafka does: it validates them on the broker, not on
-        // the controller (KAFKA-13609).
-        let map_error = |error: ApiError| match resource.kind {
-            ConfigKind::Broker => ApiError { code: ErrorCode::InvalidRequest, ..error },
-            _ => error,
-        };
+        let newly_created = origin == ConfigOrigin::Creation;
 
         let old = self.image.config(resource).cloned().unwrap_or_default();
         let mut merged: BTreeMap<String, String> = (*old).clone();
         for (name, value) in changes {
             if let Some(text) =
-                self.disallowed_reason(resource, name, value.as_deref(), &old, forwarded)
+                self.disallowed_reason(resource, name, value.as_deref(), &old, origin)
             {
                 return Err(invalid(text));
             }
-            if name == TIER_SOURCE
-                && !newly_created
-                && value.is_some()
-                && value.as_ref() != old.get(name)
-            {
+
+            let sets_new_value = value.is_some() && value.as_ref() != old.get(name);
+            if name == TIER_SOURCE && sets_new_value && !newly_created {
                 return Err(invalid(format!(
                     "{TIER_SOURCE} can be set only when a topic is created."
                 )));
             }
+
             match value {
                 None => {
                     merged.remove(name);
@@ -231,7 +246,15 @@ impl ControllerOperation<'_> {
         }
 
         check_name(resource)?;
-        self.rules.validate(resource, &merged, &old).map_err(map_error)?;
+        if let Err(mut error) = self.rules.validate(resource, &merged, &old) {
+            // Reject invalid broker configs with INVALID_REQUEST, as Kafka does: it validates them on the broker, not
+            // on the controller (KAFKA-13609).
+            if resource.kind == ConfigKind::Broker {
+                error.code = ErrorCode::InvalidRequest;
+            }
+            return Err(error);
+        }
+
         if newly_created { Ok(()) } else { self.check_resource_exists(resource) }
     }
 
@@ -242,7 +265,7 @@ impl ControllerOperation<'_> {
         name: &str,
         value: Option<&str>,
         old: &BTreeMap<String, String>,
-        forwarded: bool,
+        origin: ConfigOrigin,
     ) -> Option<String> {
         if resource.kind != ConfigKind::Broker {
             return None;
@@ -273,10 +296,12 @@ impl ControllerOperation<'_> {
         }
 
         let requested = value?.trim();
-        if requested.is_empty() || forwarded {
+        let is_sent_to_controller = origin == ConfigOrigin::Alteration { forwarded: false };
+        if requested.is_empty() || !is_sent_to_controller {
             return None;
         }
 
+        // A request that bypasses the broker may only uncordon directories.
         let current = old.get(CORDONED).map_or("", String::as_str).trim();
         let current: Vec<&str> = current.split(',').map(str::trim).collect();
         if requested.split(',').all(|dir| current.contains(&dir.trim())) {
@@ -386,6 +411,12 @@ fn config_records(resource: &ConfigResource, changes: &[(String, Option<String>)
         })
     };
     changes.iter().map(record).collect()
+}
+
+/// Whether a config gets a record even if its value stays the same. Kafka does this for brokers, so that they reload
+/// it (KAFKA-14136).
+fn writes_unchanged_values(resource: &ConfigResource) -> bool {
+    resource.kind == ConfigKind::Broker
 }
 
 fn find_duplicates<'a>(

@@ -221,18 +221,20 @@ impl Controller {
         assert!(self.active.is_none(), "the controller is already active");
         let Activation { epoch, image, next_offset, bootstrap, kraft_version, dead } = activation;
         assert!(image.end() <= next_offset, "the image is ahead of the log end offset");
+
         let mut sessions = BrokerSessions::new(self.config.session_timeout);
         for broker in image.brokers().values() {
             sessions.register(broker.id, broker.fenced);
             if !broker.fenced {
-                sessions.inherit_session(broker.id, broker.epoch, now, !dead.contains(&broker.id));
+                let may_be_alive = !dead.contains(&broker.id);
+                sessions.inherit_session(broker.id, broker.epoch, now, may_be_alive);
             }
         }
 
         // The previous controller may have deferred an election.
-        let mut first_unclean_election = self.config.unclean_interval;
+        let mut unclean_election_delay = self.config.unclean_interval;
         if !image.indexes().leaderless().is_empty() {
-            first_unclean_election = first_unclean_election.min(self.config.session_timeout);
+            unclean_election_delay = unclean_election_delay.min(self.config.session_timeout);
         }
 
         self.active = Some(ActiveState {
@@ -249,10 +251,11 @@ impl Controller {
             kraft_version,
             next_idle_record: self.config.idle_interval.map(|wait| now.after(wait)),
             next_balance: self.config.balance_interval.map(|wait| now.after(wait)),
-            next_unclean_election: now.after(first_unclean_election),
+            next_unclean_election: now.after(unclean_election_delay),
             next_token_check: self.config.token_check_interval().map(|wait| now.after(wait)),
         });
         self.activate_crash_detection(now);
+
         let version = bootstrap.metadata_version();
         let done = self.run_operation(now, version, SplitPolicy::Never, |op| {
             op.write_activation_records(&bootstrap);
@@ -293,44 +296,71 @@ impl Controller {
             self.write_due_idle_record(now);
         }
 
-        let Some(active) = &mut self.active else {
+        if self.active.is_none() {
             let response = Response::Refused(not_controller_error());
             self.outputs.push_back(Output::Respond { token, response });
             return token;
-        };
-
-        let mut wants_fence = None;
-        match &request {
-            Request::Heartbeat(heartbeat) => {
-                active.sessions.renew(heartbeat.node, heartbeat.epoch, now);
-                if heartbeat.want_fence && active.image.is_active(heartbeat.node) {
-                    wants_fence = Some(heartbeat.node);
-                }
-            }
-            Request::RegisterBroker(registration) => self.fence_if_restarted(now, registration),
-            _ => {}
         }
 
+        let response = self.run_request(now, request, allowance).unwrap_or_else(Response::Refused);
+        self.respond_when_committed(token, response);
+        token
+    }
+
+    /// Updates the broker sessions that the request concerns, and runs it. The controller must be active.
+    fn run_request(
+        &mut self,
+        now: MonoTime,
+        request: Request,
+        allowance: &mut Allowance,
+    ) -> Result<Response, ApiError> {
+        match &request {
+            Request::Heartbeat(heartbeat) => {
+                let node = heartbeat.node;
+                let active =
+                    self.active.as_mut().expect("only the active controller runs requests");
+                active.sessions.renew(node, heartbeat.epoch, now);
+                let fences_itself = heartbeat.want_fence && active.image.is_active(node);
+
+                let response = self.dispatch_with_quota(now, request, allowance);
+                if fences_itself {
+                    // This comes last, because the broker must also apply the records that have just fenced it.
+                    self.require_catch_up(node);
+                }
+                response
+            }
+            Request::RegisterBroker(registration) => {
+                // A session of the broker's previous process would make the registration a duplicate.
+                self.fence_if_restarted(now, registration);
+                self.dispatch_with_quota(now, request, allowance)
+            }
+            _ => self.dispatch_with_quota(now, request, allowance),
+        }
+    }
+
+    /// Runs a request as one operation, and charges its usage to `allowance`.
+    fn dispatch_with_quota(
+        &mut self,
+        now: MonoTime,
+        request: Request,
+        allowance: &mut Allowance,
+    ) -> Result<Response, ApiError> {
         let split = split_policy(&request);
-        let response = self.run_operation(now, MetadataVersion::LATEST, split, |op| {
+        self.run_operation(now, MetadataVersion::LATEST, split, |op| {
             op.allowance = *allowance;
             let response = op.dispatch(request);
             *allowance = op.allowance;
             response
-        });
-        if let Some(node) = wants_fence {
-            self.require_catch_up(node);
-        }
+        })
+    }
 
+    /// Holds a response until all changes so far are committed, even if it has no records of its own. This includes
+    /// rejections, which may be based on uncommitted changes that could still be lost.
+    fn respond_when_committed(&mut self, token: Token, response: Response) {
         let active =
             self.active.as_mut().expect("the controller stays active while it handles a request");
-        // Every response waits until all earlier changes are committed, even one without records of its own. This
-        // includes rejections, which may be based on uncommitted changes that could still be lost.
-        let end = active.next_offset;
-        let response = response.unwrap_or_else(Response::Refused);
-        active.waiting.push_back(PendingResponse { end, token, response });
+        active.waiting.push_back(PendingResponse { end: active.next_offset, token, response });
         self.release_responses();
-        token
     }
 
     /// Stores a broker's log reports for leaderless partitions. Call it right before handling the heartbeat that
@@ -413,6 +443,7 @@ impl Controller {
     }
 
     /// Runs one operation on the uncommitted image, and adds its records to the next batch.
+    /// `fallback_version` applies while the image has no metadata version. After an error, the image is unchanged.
     fn run_operation(
         &mut self,
         now: MonoTime,
@@ -452,8 +483,9 @@ impl Controller {
         }
 
         let bytes: usize = values.iter().map(Bytes::len).sum();
-        if split != SplitPolicy::Allowed && (values.len() > RECORDS_MAX || bytes > BATCH_BYTES_MAX)
-        {
+        let exceeds_batch = values.len() > RECORDS_MAX || bytes > BATCH_BYTES_MAX;
+        let must_be_atomic = split != SplitPolicy::Allowed;
+        if exceeds_batch && must_be_atomic {
             if split == SplitPolicy::Never || !version.supports_transactions() {
                 let text = "Unable to perform excessively large batch operation.";
                 return Err(ApiError::new(ErrorCode::PolicyViolation, text));

@@ -242,13 +242,16 @@ impl CrashDetector {
         probe: &BrokerProbe,
         outcome: ProbeOutcome,
     ) -> Option<BrokerEpoch> {
-        let is_correlated = self.are_most_brokers_unreachable();
+        // If most brokers are unreachable at once, a closed port is not taken as proof of a crash.
+        let is_widespread = self.are_most_brokers_unreachable();
+
         let watched = self.watched(probe.broker, probe.epoch)?;
         watched.is_probing = false;
         let was_open = watched.has_open_port;
         watched.has_open_port = matches!(outcome, ProbeOutcome::Accepted(_));
 
-        // The other ports may have closed too since their last probes.
+        // This port has just closed. The other brokers' ports may have closed too since their last probes, so probe
+        // again before declaring a crash.
         if was_open && outcome == ProbeOutcome::Refused {
             self.probe_suspects_again(now);
             return None;
@@ -256,7 +259,7 @@ impl CrashDetector {
 
         // The broker may have changed its listeners during the probe.
         let (host, _) = watched.endpoint.as_ref().filter(|(_, port)| *port == probe.port)?;
-        let is_suspect = watched.is_suspect_at(probe.started) && !is_correlated;
+        let is_suspect = watched.is_suspect_at(probe.started) && !is_widespread;
         match outcome {
             ProbeOutcome::Accepted(address) if *host == probe.host => {
                 watched.known_address = Some(address)
@@ -267,6 +270,7 @@ impl CrashDetector {
             }
             _ => {}
         }
+
         let backoff_max = match watched.known_address {
             Some(_) => SUSPECT_BACKOFF_MAX,
             None => UNREACHABLE_BACKOFF_MAX,

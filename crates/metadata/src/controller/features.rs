@@ -45,11 +45,14 @@ impl ControllerOperation<'_> {
 
         if !request.validate_only {
             let elr = Feature::EligibleLeaderReplicas.name();
-            match updates.get(elr) {
-                Some((0, _)) => self.move_elrs_to_isrs(),
+            let new_elr_level = updates.get(elr).map(|(level, _)| *level);
+            match new_elr_level {
+                Some(0) => self.move_elrs_to_isrs(),
                 Some(_) => self.set_elr_required_configs(),
                 None => {}
             }
+
+            // `kraft.version` has no feature record: the quorum stores it.
             for (name, (level, _)) in updates {
                 if name != Feature::Kraft.name() {
                     self.push_v0(FeatureLevelRecord { name: name.into(), feature_level: level });
@@ -60,6 +63,7 @@ impl ControllerOperation<'_> {
         Ok(Response::FeaturesUpdated(Ok(())))
     }
 
+    /// Validates one update. `proposed` has the levels that all features would have after the request.
     fn check_update(
         &self,
         name: &str,
@@ -98,19 +102,17 @@ impl ControllerOperation<'_> {
             return self.check_metadata_version(level, upgrade_type);
         }
         if is_kraft {
-            return match level {
-                same if same == current => Ok(()),
-                lower if lower < current => invalid("Can't downgrade the version of this feature."),
-                // The upgrade is valid. The caller passes it to the quorum, which applies it.
-                _ => Ok(()),
-            };
+            if level < current {
+                return invalid("Can't downgrade the version of this feature.");
+            }
+            // The caller passes an upgrade to the quorum, which applies it.
+            return Ok(());
         }
 
-        match Feature::from_name(name).map(|feature| feature.check(level, proposed)) {
-            None => invalid(&format!("Feature {name} not found.")),
-            Some(Err(reason)) => invalid(&reason.to_string()),
-            Some(Ok(())) => Ok(()),
-        }
+        let Some(feature) = Feature::from_name(name) else {
+            return invalid(&format!("Feature {name} not found."));
+        };
+        feature.check(level, proposed).or_else(|reason| invalid(&reason.to_string()))
     }
 
     fn check_metadata_version(&self, level: i16, upgrade_type: i8) -> Outcome {

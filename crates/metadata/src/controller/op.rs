@@ -53,6 +53,8 @@ impl ControllerOperation<'_> {
     /// Adds a record and applies it to the operation's image.
     pub(super) fn push(&mut self, record: Record) {
         let offset = self.base_offset.plus(self.records.len() as u64);
+
+        // For a partition change, the states before and after the record are compared below.
         let before = self.changed_partition(&record);
         let applied = self.image.apply(record.message(), offset);
         if let Err(error) = applied {
@@ -62,7 +64,8 @@ impl ControllerOperation<'_> {
             );
         }
 
-        if let Some(((key, old), (_, new))) = before.zip(self.changed_partition(&record)) {
+        let after = self.changed_partition(&record);
+        if let (Some((key, old)), Some((_, new))) = (before, after) {
             new.assert_valid_transition(&old);
             self.update_formerly_eligible(key, &new);
             self.hints.update_restored(key, &new);

@@ -247,20 +247,22 @@ impl<'a> PartitionChangeBuilder<'a> {
         use_last_known: bool,
         may_lead: &dyn Fn(NodeId) -> bool,
     ) -> (Option<NodeId>, bool) {
-        let in_sync = |node: &NodeId| {
+        // The ELR counts only while the ISR is empty.
+        let is_clean_choice = |node: &NodeId| {
             let in_isr = self.isr.contains(node);
             (in_isr || (self.isr.is_empty() && self.elr.contains(node))) && may_lead(*node)
         };
-        let current = self.state.leader.filter(in_sync);
-        let first = self.replicas.iter().copied().find(in_sync);
-        let preferred = self.replicas.first().copied().filter(in_sync);
+        let current = self.state.leader.filter(is_clean_choice);
+        let first_clean = self.replicas.iter().copied().find(is_clean_choice);
+        let preferred = self.replicas.first().copied().filter(is_clean_choice);
         let clean = match self.election {
-            Election::Preferred => preferred.or(current).or(first),
-            Election::Online | Election::Unclean => current.or(first),
+            Election::Preferred => preferred.or(current).or(first_clean),
+            Election::Online | Election::Unclean => current.or(first_clean),
         };
         if clean.is_some() {
             return (clean, false);
         }
+
         if use_last_known
             && self.elr.is_empty()
             && self.isr.is_empty()
@@ -272,7 +274,8 @@ impl<'a> PartitionChangeBuilder<'a> {
             return (Some(*last), true);
         }
 
-        // Kafka's controller can leave all three lists empty, and a single replica sends no log report.
+        // Kafka's controller can leave the ISR, the ELR and the last known ELR all empty. A single replica sends no
+        // log report, so it is elected here even if unclean elections are disabled.
         let is_only_choice = self.state.replicas.len() == 1
             && self.replicas == self.state.replicas
             && !self.state.has_eligible_replica()

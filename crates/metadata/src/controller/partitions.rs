@@ -41,7 +41,7 @@ impl ControllerOperation<'_> {
         id: TopicId,
         requested: &IsrChange,
     ) -> Result<AlteredPartition, ErrorCode> {
-        // A clone of the topic would make `push` copy the topic's map nodes for every partition.
+        // Borrow the topic: a clone would make `push` copy the topic's map nodes for every partition.
         let topic = self.image.topic_by_id(id).ok_or(ErrorCode::UnknownTopicId)?;
         let partition = PartitionIndex::from_wire(requested.partition);
         let found = partition.and_then(|index| Some((index, topic.partitions.get(&index)?)));
@@ -61,6 +61,7 @@ impl ControllerOperation<'_> {
         let old_leader = state.leader;
         self.push(record);
 
+        // The change may have completed a reassignment that removes the leader.
         let topic =
             self.image.topic_by_id(id).expect("a partition change does not remove the topic");
         let state = topic
@@ -109,15 +110,16 @@ impl ControllerOperation<'_> {
             return Err(ErrorCode::InvalidRequest);
         }
 
+        // A recovering leader is alone in the ISR, and a partition that has recovered cannot go back.
         if requested.recovery == LeaderRecovery::Recovering
             && (isr.len() > 1 || state.recovery == LeaderRecovery::Recovered)
         {
             return Err(ErrorCode::InvalidRequest);
         }
 
-        for (id, (_, epoch)) in isr.iter().zip(&requested.isr) {
+        for (id, (_, broker_epoch)) in isr.iter().zip(&requested.isr) {
             let eligible = self.image.broker(*id).is_some_and(|broker| {
-                broker.is_active() && epoch.is_none_or(|epoch| epoch == broker.epoch)
+                broker.is_active() && broker_epoch.is_none_or(|expected| expected == broker.epoch)
             });
             if !eligible {
                 return Err(ErrorCode::IneligibleReplica);
@@ -137,7 +139,7 @@ impl ControllerOperation<'_> {
             }
         };
 
-        let all_partitions = request.partitions.is_none();
+        let is_for_all_partitions = request.partitions.is_none();
         let topics = request.partitions.unwrap_or_else(|| {
             let names = self.image.topic_ids().keys();
             names
@@ -157,7 +159,8 @@ impl ControllerOperation<'_> {
                     &outcome,
                     Err(error) if error.code == ErrorCode::ElectionNotNeeded
                 );
-                if !(all_partitions && not_needed) {
+                // A request for all partitions gets no result for those that need no election.
+                if !(is_for_all_partitions && not_needed) {
                     let index = PartitionIndex::from_wire(partition).unwrap_or_default();
                     outcomes.push((index, outcome));
                 }
@@ -190,32 +193,33 @@ impl ControllerOperation<'_> {
             return Err(ApiError::new(ErrorCode::ElectionNotNeeded, text));
         }
 
-        if election == Election::Unclean
+        // Prefer the longest reported log, unless there is an eligible replica and an active one has yet to report.
+        let can_compare_logs = election == Election::Unclean
             && (!state.has_eligible_replica()
-                || self.have_active_replicas_reported((id, index), &state))
-            && self.elect_longest_log((id, index))
-        {
+                || self.have_active_replicas_reported((id, index), &state));
+        if can_compare_logs && self.elect_longest_log((id, index)) {
             return Ok(());
         }
 
         let mut change = PartitionChangeBuilder::new(&state, id, index);
         change.election = election;
-        match (change.build(self, LeaderFilter::default()), election) {
-            (Some(record), _) => {
-                self.push(record);
-                Ok(())
-            }
-            (None, Election::Preferred) => {
-                let text = "The preferred leader was not available.";
-                Err(ApiError::new(ErrorCode::PreferredLeaderNotAvailable, text))
-            }
-            // As a last resort, elect the longest reported log, which may be an incomplete one.
-            (None, Election::Unclean) if self.elect_longest_log((id, index)) => Ok(()),
-            (None, _) => {
-                let text = "Eligible topic partition leaders are not available.";
-                Err(ApiError::new(ErrorCode::EligibleLeadersNotAvailable, text))
-            }
+        if let Some(record) = change.build(self, LeaderFilter::default()) {
+            self.push(record);
+            return Ok(());
         }
+
+        if election == Election::Preferred {
+            let text = "The preferred leader was not available.";
+            return Err(ApiError::new(ErrorCode::PreferredLeaderNotAvailable, text));
+        }
+
+        // As a last resort, elect the longest log without the missing reports. It may be an incomplete one.
+        if election == Election::Unclean && self.elect_longest_log((id, index)) {
+            return Ok(());
+        }
+
+        let text = "Eligible topic partition leaders are not available.";
+        Err(ApiError::new(ErrorCode::EligibleLeadersNotAvailable, text))
     }
 
     /// Elects the preferred replica of each imbalanced partition; returns whether there may be more to do.

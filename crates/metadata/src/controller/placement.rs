@@ -69,8 +69,11 @@ impl Rack {
 struct RackPlacer<'a> {
     rng: &'a mut Rng,
     racks: Vec<Rack>,
+    /// The number of unfenced brokers.
     unfenced: usize,
+    /// The number of partitions placed since the last shuffle.
     round: usize,
+    /// The index of the rack at which the next partition starts.
     offset: usize,
 }
 
@@ -107,24 +110,16 @@ impl<'a> RackPlacer<'a> {
             self.offset = 0;
         }
 
+        let (first_rack, first_broker) = self.next_unfenced();
         let mut placed = Vec::with_capacity(replicas);
-        let mut first_rack = Some(self.offset);
-        let mut at = self.offset;
-        while placed.is_empty() {
-            match self.racks[at].unfenced.next(self.round) {
-                Some(broker) => {
-                    placed.push(broker);
-                    first_rack = Some(at);
-                }
-                None => at = (at + 1) % self.racks.len(),
-            }
-        }
+        placed.push(first_broker);
 
+        let mut rack_to_skip = Some(first_rack);
         let mut at = self.offset;
         while placed.len() < replicas {
             // On the first pass, skip the rack that already has the first replica.
-            if first_rack == Some(at) {
-                first_rack = None;
+            if rack_to_skip == Some(at) {
+                rack_to_skip = None;
             } else if let Some(broker) = self.racks[at].next(self.round) {
                 placed.push(broker);
             }
@@ -134,6 +129,17 @@ impl<'a> RackPlacer<'a> {
         self.round += 1;
         self.offset += 1;
         placed
+    }
+
+    /// The broker for a partition's first replica, which must be unfenced, and the index of its rack.
+    fn next_unfenced(&mut self) -> (usize, NodeId) {
+        let mut at = self.offset;
+        loop {
+            if let Some(broker) = self.racks[at].unfenced.next(self.round) {
+                return (at, broker);
+            }
+            at = (at + 1) % self.racks.len();
+        }
     }
 
     fn shuffle(&mut self) {

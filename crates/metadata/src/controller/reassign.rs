@@ -37,6 +37,7 @@ impl ControllerOperation<'_> {
         Ok(Response::ReassignmentsAltered(results))
     }
 
+    /// Starts or changes the reassignment of one partition to `target`, or cancels it if `target` is `None`.
     fn alter_reassignment(
         &mut self,
         name: &str,
@@ -66,6 +67,7 @@ impl ControllerOperation<'_> {
             }
             None => {
                 let mut change = self.revert_reassignment(&topic, index, state)?;
+                // Cancelling may remove the leader. An unclean election that has to wait is deferred below.
                 if self.allows_unclean_election(&topic.name, state) {
                     election_delay = self.unclean_election_delay(key, state, state.leader);
                     if election_delay.is_none() {
@@ -119,7 +121,7 @@ impl ControllerOperation<'_> {
                 )));
             }
 
-            // Without ELR, the ISR cannot stay empty until the logs have been compared.
+            // With ELR, the ISR stays empty until the logs have been compared. Without it, a member is needed now.
             if !self.image.elr_enabled() {
                 let active = replicas.iter().find(|node| self.image.is_active(**node));
                 isr.push(*active.unwrap_or(first));

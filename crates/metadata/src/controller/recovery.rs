@@ -209,6 +209,7 @@ impl ControllerOperation<'_> {
         active.all(|node| self.recoveries.reported_log(&self.image, key, state, *node).is_some())
     }
 
+    /// Chooses a leader for a leaderless partition from the reported logs; `None` if it has to keep waiting.
     fn choose_leader(&self, key: PartitionKey) -> Option<RecoveryCandidate> {
         let reports = self.recoveries.partitions.get(&key)?;
         let state = leaderless_state(&self.image, key, reports.leader_epoch)?;
@@ -216,26 +217,18 @@ impl ControllerOperation<'_> {
             return Some(candidate);
         }
 
-        let waited = self.now.since(reports.waiting_since);
-        let log = |node: &NodeId| self.recoveries.reported_log(&self.image, key, state, *node);
-        let is_ready = |node: &NodeId| log(node).is_some() && self.image.is_active(*node);
-        let is_live = |node: &NodeId| {
-            let broker = self.image.broker(*node);
-            broker.is_some_and(|broker| self.sessions.is_valid(*node, broker.epoch, self.now))
-        };
-        let live_wait_over = waited >= LIVE_REPLICAS_TIMEOUT
-            || state.replicas.iter().all(|node| is_ready(node) || !is_live(node));
-        let unclean = self.allows_unclean_election(&self.image.topic_by_id(key.0)?.name, state)
+        let topic = self.image.topic_by_id(key.0)?;
+        let allows_unclean = self.allows_unclean_election(&topic.name, state)
             && self.crash_unconfirmed_until(state).is_none();
-        if state.has_eligible_replica() && !unclean {
+        if state.has_eligible_replica() && !allows_unclean {
             return None;
         }
 
-        let last_leader = state
-            .last_known_elr
-            .first()
-            .filter(|node| !state.has_eligible_replica() && !self.hints.is_restored(key, **node));
-        let last_leader_log = last_leader.and_then(log);
+        let waited = self.now.since(reports.waiting_since);
+        let live_wait_over =
+            waited >= LIVE_REPLICAS_TIMEOUT || self.are_live_replicas_ready(key, state);
+
+        let last_leader_log = self.last_leader_log(key, state);
 
         // The last leader's intact log has all committed records, and so does any log that contains it.
         if let Some(intact) = last_leader_log
@@ -256,15 +249,43 @@ impl ControllerOperation<'_> {
         let power_loss_wait_over =
             lost_power && waited >= self.config.session_timeout * POWER_LOSS_WAIT_SESSIONS;
         let may_elect = power_loss_wait_over
-            || state.replicas.iter().all(is_ready)
-            || (unclean && live_wait_over);
+            || state.replicas.iter().all(|node| self.is_replica_ready(key, state, *node))
+            || (allows_unclean && live_wait_over);
         if !may_elect {
             return None;
         }
 
         // After a power loss, not even a replica that is down is waited for.
-        let accepts_loss = unclean || lost_power;
+        let accepts_loss = allows_unclean || lost_power;
         self.longest_log_covering_unreadable(key, state, accepts_loss)
+    }
+
+    /// Whether the replica has reported its log, and its broker is active.
+    fn is_replica_ready(&self, key: PartitionKey, state: &PartitionState, node: NodeId) -> bool {
+        self.recoveries.reported_log(&self.image, key, state, node).is_some()
+            && self.image.is_active(node)
+    }
+
+    /// Whether every replica whose broker has a valid session is ready.
+    fn are_live_replicas_ready(&self, key: PartitionKey, state: &PartitionState) -> bool {
+        let is_live = |node: NodeId| {
+            let broker = self.image.broker(node);
+            broker.is_some_and(|broker| self.sessions.is_valid(node, broker.epoch, self.now))
+        };
+        state
+            .replicas
+            .iter()
+            .all(|node| self.is_replica_ready(key, state, *node) || !is_live(*node))
+    }
+
+    /// The log that the last leader has reported. It counts only if no replica is eligible, and if it is not on a
+    /// restored disk, where it would only seem intact.
+    fn last_leader_log(&self, key: PartitionKey, state: &PartitionState) -> Option<&ReplicaLog> {
+        let last_leader = *state.last_known_elr.first()?;
+        if state.has_eligible_replica() || self.hints.is_restored(key, last_leader) {
+            return None;
+        }
+        self.recoveries.reported_log(&self.image, key, state, last_leader)
     }
 
     /// The longest log that covers the committed records of the logs that cannot be opened. A repair may still save
@@ -354,15 +375,8 @@ impl ControllerOperation<'_> {
 
         // Skip incomplete logs if an active replica has not reported (Apache Kafka brokers never do), because that
         // replica is the better choice.
-        let is_unreported = |node: &NodeId| {
-            let dir = state.directory(*node).unwrap_or(DirectoryId::UNASSIGNED);
-            self.recoveries.reported_log(&self.image, key, state, *node).is_none()
-                && self
-                    .image
-                    .broker(*node)
-                    .is_some_and(|it| it.is_active() && it.has_online_dir(dir))
-        };
-        let has_unreported = state.replicas.iter().any(is_unreported);
+        let has_unreported =
+            state.replicas.iter().any(|node| self.is_usable_but_unreported(key, state, *node));
         let is_skipped =
             |log: &ReplicaLog| has_unreported && log.condition == LogCondition::Incomplete;
         let accepted = Vec::from_iter(reported.filter(|(_, log)| accept(log) && !is_skipped(log)));
@@ -381,6 +395,21 @@ impl ControllerOperation<'_> {
             directory: log.directory,
             recovery: LeaderRecovery::Recovering,
         })
+    }
+
+    /// Whether the replica is in an online directory of an active broker, but has not reported its log.
+    fn is_usable_but_unreported(
+        &self,
+        key: PartitionKey,
+        state: &PartitionState,
+        node: NodeId,
+    ) -> bool {
+        let dir = state.directory(node).unwrap_or(DirectoryId::UNASSIGNED);
+        self.recoveries.reported_log(&self.image, key, state, node).is_none()
+            && self
+                .image
+                .broker(node)
+                .is_some_and(|broker| broker.is_active() && broker.has_online_dir(dir))
     }
 
     fn elect_candidate(&mut self, key: PartitionKey, candidate: &RecoveryCandidate) -> bool {

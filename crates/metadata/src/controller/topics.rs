@@ -10,6 +10,7 @@ use ottla_types::{
 };
 
 use super::broker_modes::{BrokerMode, format_broker_ids};
+use super::configs::ConfigOrigin;
 use super::op::ControllerOperation;
 use super::placement::{UsableBroker, place};
 use super::request::{
@@ -82,14 +83,15 @@ impl ControllerOperation<'_> {
         name: TopicName,
         topic: &NewTopic,
     ) -> Result<NewTopicInfo, ApiError> {
-        let nulls: Vec<&str> = topic
+        let null_configs: Vec<&str> = topic
             .configs
             .iter()
             .filter(|(_, value)| value.is_none())
             .map(|(name, _)| name.as_str())
             .collect();
-        if !nulls.is_empty() {
-            let text = format!("Null value not supported for topic configs: {}", nulls.join(","));
+        if !null_configs.is_empty() {
+            let text =
+                format!("Null value not supported for topic configs: {}", null_configs.join(","));
             return Err(ApiError::new(ErrorCode::InvalidConfig, text));
         }
 
@@ -99,9 +101,12 @@ impl ControllerOperation<'_> {
             .filter_map(|(name, value)| Some((name.clone(), value.clone()?)))
             .collect();
         let resource = ConfigResource::topic(name.as_str());
-        let ops: Vec<(String, ConfigOp)> =
-            configs.iter().map(|(n, v)| (n.clone(), ConfigOp::Set(Some(v.clone())))).collect();
-        let config_records = self.incremental_alter_records(&resource, &ops, true, true)?;
+        let ops: Vec<(String, ConfigOp)> = configs
+            .iter()
+            .map(|(key, value)| (key.clone(), ConfigOp::Set(Some(value.clone()))))
+            .collect();
+        let config_records =
+            self.incremental_alter_records(&resource, &ops, ConfigOrigin::Creation)?;
 
         let states = self.new_partitions(topic)?;
         self.allowance.charge(states.len())?;
@@ -245,6 +250,7 @@ impl ControllerOperation<'_> {
 
         let invalid = |text: String| ApiError::new(ErrorCode::InvalidReplicaAssignment, text);
         let mut states = BTreeMap::new();
+        // The first partition sets the replication factor that the others must have.
         let mut factor = None;
         for (partition, brokers) in &topic.assignments {
             if states.contains_key(partition) {
@@ -258,7 +264,9 @@ impl ControllerOperation<'_> {
             states.insert(*partition, state.ok_or_else(|| all_fenced_error(*partition))?);
         }
 
-        if !(0..).zip(states.keys()).all(|(at, partition): (i32, _)| at == *partition) {
+        let is_consecutive =
+            states.keys().zip(0..).all(|(partition, expected)| *partition == expected);
+        if !is_consecutive {
             let text = "partitions should be a consecutive 0-based integer sequence";
             return Err(invalid(text.to_owned()));
         }
@@ -329,13 +337,16 @@ impl ControllerOperation<'_> {
             return Err(ErrorCode::TopicDeletionDisabled.into());
         }
 
-        let names = request.iter().filter(|topic| topic.id.0.is_zero());
-        let duplicate_names = find_duplicates(names.filter_map(|topic| topic.name.as_deref()));
+        // An entry selects its topic by name and has a zero id, or by id and has no name.
+        let without_id = request.iter().filter(|topic| topic.id.0.is_zero());
+        let duplicate_names = find_duplicates(without_id.filter_map(|topic| topic.name.as_deref()));
         let ids = request.iter().filter(|topic| topic.name.is_none()).map(|topic| topic.id);
         let duplicate_ids = find_duplicates(ids.clone());
 
-        let by_id: BTreeSet<TopicId> = ids.filter(|id| !duplicate_ids.contains(id)).collect();
-        let by_name: BTreeSet<TopicId> = request
+        // Find the topics that are selected in both ways before any of them is deleted.
+        let selected_by_id: BTreeSet<TopicId> =
+            ids.filter(|id| !duplicate_ids.contains(id)).collect();
+        let selected_by_name: BTreeSet<TopicId> = request
             .iter()
             .filter_map(|topic| {
                 topic.name.as_deref().filter(|name| !duplicate_names.contains(name))
@@ -344,7 +355,7 @@ impl ControllerOperation<'_> {
             .collect();
 
         let mut results: Vec<DeletedTopic> = Vec::with_capacity(request.len());
-        let mut reported = BTreeSet::new();
+        let mut reported_duplicates = BTreeSet::new();
         for topic in request {
             let is_duplicate = match topic.name.as_deref() {
                 Some(name) => topic.id.0.is_zero() && duplicate_names.contains(name),
@@ -352,7 +363,7 @@ impl ControllerOperation<'_> {
             };
             if is_duplicate {
                 // All copies of a duplicate share one result.
-                if reported.insert((topic.name.clone(), topic.id)) {
+                if reported_duplicates.insert((topic.name.clone(), topic.id)) {
                     let field = if topic.name.is_some() { "name" } else { "id" };
                     let text = format!("Duplicate topic {field}.");
                     let result = Err(ApiError::new(ErrorCode::InvalidRequest, text));
@@ -362,8 +373,9 @@ impl ControllerOperation<'_> {
             }
 
             // If a topic is given both by name and by id, only the entry with its name gets a result.
-            if topic.name.is_some() || !by_name.contains(&topic.id) {
-                results.push(self.delete_topic(topic, &by_id));
+            let is_also_named = topic.name.is_none() && selected_by_name.contains(&topic.id);
+            if !is_also_named {
+                results.push(self.delete_topic(topic, &selected_by_id));
             }
         }
 
@@ -455,10 +467,12 @@ impl ControllerOperation<'_> {
         }
 
         let additional = u32::try_from(request.count - current).expect("checked to be positive");
-        // Kafka also counts the replicas that a reassignment is removing, which gives the new partitions too many.
-        let first = topic.partitions.values().next();
-        let replicas =
-            first.map_or(1, |it| it.replicas.iter().filter(|id| !it.removing.contains(id)).count());
+
+        // Leave out the replicas that a reassignment is removing. Kafka counts them, which gives the new partitions too
+        // many replicas.
+        let factor = topic.partitions.values().next().map_or(1, |state| {
+            state.replicas.iter().filter(|id| !state.removing.contains(id)).count()
+        });
 
         match &request.assignments {
             Some(assignments) if u32::try_from(assignments.len()) != Ok(additional) => {
@@ -478,12 +492,12 @@ impl ControllerOperation<'_> {
 
         self.allowance.charge(usize::try_from(additional).expect("u32 fits in usize"))?;
         let states = match &request.assignments {
-            Some(assignments) => self.assigned_partitions(current, assignments, replicas)?,
-            None => self.placed_partitions(additional, replicas)?,
+            Some(assignments) => self.assigned_partitions(current, assignments, factor)?,
+            None => self.placed_partitions(additional, factor)?,
         };
 
-        let first = u32::try_from(current).expect("a length is not negative");
-        for (at, state) in (first..).zip(&states) {
+        let first_index = u32::try_from(current).expect("a length is not negative");
+        for (at, state) in (first_index..).zip(&states) {
             self.push_partition(topic.id, PartitionIndex(at), state);
         }
         Ok(())

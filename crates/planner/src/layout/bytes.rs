@@ -92,7 +92,7 @@ impl Layout {
 
         // If one bin is already near the mean, the two meet halfway instead.
         let to_mean = high.saturating_sub(mean).min(mean.saturating_sub(low));
-        let wanted_bytes = if to_mean < (high - low) / 8 { (high - low) / 2 } else { to_mean };
+        let target_bytes = if to_mean < (high - low) / 8 { (high - low) / 2 } else { to_mean };
 
         let gain_min = self.gain_min(heavy, light);
         let offers = self.bins[heavy].movable.iter().filter(|it| gain_min <= it.bytes);
@@ -106,14 +106,16 @@ impl Layout {
             .filter(|it| it.bytes < largest && (!only_copied || it.is_copied));
         let returns =
             returns.flat_map(|it| [(it.group, it.bytes, it.slot), (ANY_GROUP, it.bytes, it.slot)]);
-        let mut exchange = Exchange { heavy, light, wanted_bytes, returns: returns.collect() };
+        let mut exchange =
+            Exchange { heavy, light, wanted_bytes: target_bytes, returns: returns.collect() };
+        // A replica may move without a return only to a bin that has fewer replicas.
         if exchange.returns.is_empty() && self.bins[heavy].replicas <= self.bins[light].replicas {
             return false;
         }
 
-        // The largest replicas that do not overshoot need the fewest moves. Of the others, the smallest copy least.
+        // The largest replicas need the fewest moves. Set aside those that overshoot by more than a quarter.
         let mut too_large = Vec::new();
-        let is_done = |exchange: &Exchange| exchange.wanted_bytes <= wanted_bytes / 8;
+        let is_done = |exchange: &Exchange| exchange.wanted_bytes <= target_bytes / 8;
         while let Some((bytes, slot)) = offers.pop()
             && !is_done(&exchange)
         {
@@ -124,14 +126,14 @@ impl Layout {
             }
         }
 
-        // Overshoot only if nothing else has moved.
+        // Overshoot only if nothing else has moved, and try the smallest replica first, which copies least.
         while let Some(slot) = too_large.pop()
-            && exchange.wanted_bytes == wanted_bytes
+            && exchange.wanted_bytes == target_bytes
         {
             self.try_swap(&mut exchange, slot);
         }
 
-        exchange.wanted_bytes < wanted_bytes
+        exchange.wanted_bytes < target_bytes
     }
 
     fn may_move(&self, item: usize, from: usize, to: usize) -> bool {
@@ -155,18 +157,16 @@ impl Layout {
         let Some(destination) = self.find_space(item, light, Fill::Normal) else { return };
 
         let bytes = self.items[item].bytes;
+        // A return of this size would make the net transfer exactly what is wanted.
         let ideal_bytes = bytes.saturating_sub(wanted_bytes);
 
-        // A swap within a group never changes the group's spread.
+        // A swap within the group never changes the group's spread. Any other swap needs a surplus in the heavy bin.
         let may_leave_group = self.group_surplus(self.items[item].group, heavy, light) > 0;
         let same_group = self.nearest_returns(exchange, self.items[item].group, ideal_bytes);
         let any_group =
             may_leave_group.then(|| self.nearest_returns(exchange, ANY_GROUP, ideal_bytes));
         let nearest = same_group.into_iter().chain(any_group.unwrap_or_default()).flatten();
-        let returns = nearest.filter_map(|slot| {
-            let destination = self.find_space(self.slots[slot].item, heavy, Fill::Normal)?;
-            Some(Return { slot, bytes: self.item_of(slot).bytes, destination })
-        });
+        let returns = nearest.filter_map(|candidate| self.to_return(candidate, heavy));
 
         // The option `None` is the move without a return.
         let may_go_alone = may_leave_group && self.bins[light].replicas < self.bins[heavy].replicas;
@@ -184,6 +184,12 @@ impl Layout {
             self.relocate(other.slot, Some(other.destination));
         }
         exchange.wanted_bytes = wanted_bytes.saturating_sub(bytes - returned_bytes(&best));
+    }
+
+    /// The replica in `slot` as a return; `None` if the heavy bin has no space for it.
+    fn to_return(&self, slot: usize, heavy: usize) -> Option<Return> {
+        let destination = self.find_space(self.slots[slot].item, heavy, Fill::Normal)?;
+        Some(Return { slot, bytes: self.item_of(slot).bytes, destination })
     }
 
     fn is_worth_copying(

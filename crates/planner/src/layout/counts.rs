@@ -18,6 +18,13 @@ enum Search {
     NothingForRack,
 }
 
+/// The destinations for which one bin had no replica, and which are not searched again.
+#[derive(Clone, Default)]
+struct FailedSearches {
+    bins: BTreeSet<usize>,
+    racks: BTreeSet<usize>,
+}
+
 /// Compared in the order of the fields; the cheapest replica moves.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct MoveCost {
@@ -31,30 +38,16 @@ impl Layout {
     /// Returns whether any replica moved.
     pub(super) fn balance_counts(&mut self) -> bool {
         let mut is_exhausted = vec![false; self.bins.len()];
-        let mut failed_bins = vec![BTreeSet::new(); self.bins.len()];
-        let mut failed_racks = failed_bins.clone();
+        let mut failures = vec![FailedSearches::default(); self.bins.len()];
         let mut moves = 0;
 
         loop {
+            // Take from the fullest bin that may still have a replica to give.
             let Some(from) = self.balanced_bins().rfind(|bin| !is_exhausted[*bin]) else {
                 return moves > 0;
             };
 
-            let is_emptier = |to: &usize| self.bins[*to].replicas + 1 < self.bins[from].replicas;
-            let found = self.balanced_bins().take_while(is_emptier).find_map(|to| {
-                let rack = self.bins[to].rack;
-                if failed_racks[from].contains(&rack) || failed_bins[from].contains(&to) {
-                    return None;
-                }
-                match self.find_replica(from, to, moves) {
-                    Search::Found(slot, location) => return Some((slot, location)),
-                    Search::NothingForBin => failed_bins[from].insert(to),
-                    Search::NothingForRack => failed_racks[from].insert(rack),
-                };
-                None
-            });
-
-            match found {
+            match self.find_move(from, moves, &mut failures[from]) {
                 Some((slot, location)) => {
                     self.relocate(slot, Some(location));
                     moves += 1;
@@ -64,9 +57,35 @@ impl Layout {
         }
     }
 
+    /// Finds a replica in `from`, and its place in the emptiest bin that can take one.
+    fn find_move(
+        &self,
+        from: usize,
+        turn: usize,
+        failed: &mut FailedSearches,
+    ) -> Option<(usize, Location)> {
+        let is_emptier = |to: &usize| self.bins[*to].replicas + 1 < self.bins[from].replicas;
+        for to in self.balanced_bins().take_while(is_emptier) {
+            let rack = self.bins[to].rack;
+            if failed.racks.contains(&rack) || failed.bins.contains(&to) {
+                continue;
+            }
+
+            match self.find_replica(from, to, turn) {
+                Search::Found(slot, location) => return Some((slot, location)),
+                Search::NothingForBin => failed.bins.insert(to),
+                Search::NothingForRack => failed.racks.insert(rack),
+            };
+        }
+
+        None
+    }
+
+    /// Finds a cheap replica to move between two bins. `turn` varies the order in which replicas are sampled.
     fn find_replica(&self, from: usize, to: usize, turn: usize) -> Search {
         let source = &self.bins[from];
-        if self.find_disk(0, to, Fill::Normal).is_none() {
+        let is_destination_full = self.find_disk(0, to, Fill::Normal).is_none();
+        if is_destination_full {
             return Search::NothingForBin;
         }
 

@@ -34,18 +34,9 @@ impl Layout {
             }
         }
 
-        while rule.factor < self.locations(item).count() {
-            let priority = |slot: &usize| {
-                let index = self.slots[*slot].location?.bin();
-                let bin = &self.bins[index];
-                let in_rack = self.replicas_in_rack(item, bin.rack);
-                let is_follower = *slot != slots.start;
-                Some(((rule.is_undesirable)(index), is_follower, in_rack, bin.replicas))
-            };
-            let surplus = slots.clone().max_by_key(priority).expect("the item has replicas");
-            self.relocate(surplus, None);
-        }
+        self.remove_surplus(item, rule);
 
+        // Fill vacant slots until the item has enough replicas.
         for slot in slots.clone() {
             if self.slots[slot].location.is_some() || self.locations(item).count() == rule.factor {
                 continue;
@@ -65,6 +56,23 @@ impl Layout {
 
         assert_eq!(self.locations(item).count(), rule.factor, "wrong replication factor");
         Ok(())
+    }
+
+    /// Removes replicas until the item has no more than the required number.
+    fn remove_surplus(&mut self, item: usize, rule: &Requirement<'_>) {
+        let slots = self.items[item].slots.clone();
+        while self.locations(item).count() > rule.factor {
+            // Remove an undesirable replica first, then a follower, one in a crowded rack, and one in a full bin.
+            let priority = |slot: &usize| {
+                let index = self.slots[*slot].location?.bin();
+                let bin = &self.bins[index];
+                let in_rack = self.replicas_in_rack(item, bin.rack);
+                let is_follower = *slot != slots.start;
+                Some(((rule.is_undesirable)(index), is_follower, in_rack, bin.replicas))
+            };
+            let surplus = slots.clone().max_by_key(priority).expect("the item has replicas");
+            self.relocate(surplus, None);
+        }
     }
 
     fn restore_origins(&mut self, item: usize) {
@@ -91,6 +99,7 @@ impl Layout {
         }
     }
 
+    /// Moves replicas off a disk until it has no excess. Those of the `lagging` items may move too.
     fn free_disk(&mut self, bin: usize, disk: usize, lagging: &[usize]) {
         let replicas = self.bins[bin].movable.iter().filter(|it| it.disk as usize == disk);
         let mut by_size = BTreeSet::from_iter(replicas.map(|it| (it.bytes, it.slot)));
@@ -111,21 +120,24 @@ impl Layout {
             let Some(&(bytes, slot)) = next else { return };
             by_size.remove(&(bytes, slot));
 
-            let item = self.slots[slot].item;
-            let is_allowed =
-                |to: usize| self.bins[to].role == Role::Balanced && self.keeps_racks(item, bin, to);
-            let to = if let Some(sibling) = self.find_disk(bytes, bin, Fill::Normal)
-                && self.bins[bin].role == Role::Balanced
-                && self.can_move_between_disks(bin)
-            {
-                Some(sibling)
-            } else {
-                self.choose(item, Fill::Normal, is_allowed, &|_| false)
-            };
-            if let Some(to) = to {
+            if let Some(to) = self.find_other_disk(self.slots[slot].item, bytes, bin) {
                 self.relocate(slot, Some(to));
             }
         }
+    }
+
+    /// The place for a replica that leaves a full disk of `bin`: a disk of the same bin, or else another bin.
+    fn find_other_disk(&self, item: usize, bytes: u64, bin: usize) -> Option<Location> {
+        if let Some(sibling) = self.find_disk(bytes, bin, Fill::Normal)
+            && self.bins[bin].role == Role::Balanced
+            && self.can_move_between_disks(bin)
+        {
+            return Some(sibling);
+        }
+
+        let is_allowed =
+            |to: usize| self.bins[to].role == Role::Balanced && self.keeps_racks(item, bin, to);
+        self.choose(item, Fill::Normal, is_allowed, &|_| false)
     }
 
     /// Moves replicas that share a rack to racks with fewer replicas of their item. Returns whether any moved.

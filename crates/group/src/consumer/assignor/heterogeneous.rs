@@ -45,14 +45,15 @@ impl<'a> AssignmentBuilder<'a> {
             }
         }
 
-        let slots = |topic: &TopicId| {
+        let unowned_slots = |topic: &TopicId| {
             let count = group.partitions.get(topic).copied().unwrap_or(0);
             vec![None; usize::try_from(count).unwrap_or(0)]
         };
         let mut owners: BTreeMap<TopicId, Vec<Option<usize>>> =
-            subscribers.keys().map(|topic| (*topic, slots(topic))).collect();
+            subscribers.keys().map(|topic| (*topic, unowned_slots(topic))).collect();
         let mut sizes = vec![0; members.len()];
 
+        // Each member keeps its previous partitions of the topics that it still subscribes to.
         for (position, member) in group.members.values().enumerate() {
             for (topic, partitions) in &member.previous_target {
                 if !member.topics.contains(topic) {
@@ -137,6 +138,7 @@ impl<'a> AssignmentBuilder<'a> {
 
         let mut moved = false;
         while !balancer.is_balanced() {
+            // Find the most loaded member that has a partition of this topic to give.
             let from = loop {
                 match balancer.next_most_loaded(&self.sizes) {
                     None => return moved,
@@ -148,6 +150,8 @@ impl<'a> AssignmentBuilder<'a> {
             };
             let Some(slot) = owned.get_mut(&from).and_then(Vec::pop) else { return moved };
             let to = balancer.next_least_loaded(&self.sizes);
+
+            // Picking the two members may have narrowed the range of loads, so the move may no longer help.
             if balancer.is_balanced() {
                 return moved;
             }

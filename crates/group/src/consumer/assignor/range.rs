@@ -18,6 +18,7 @@ struct TopicRanges {
 
 pub(super) fn assign(group: &GroupSpec) -> BTreeMap<MemberId, Partitions> {
     let mut members: Vec<(&MemberId, &MemberSpec)> = group.members.iter().collect();
+    // Static members come first, by instance id, so that their ranges do not depend on their member ids.
     members.sort_by_key(|(id, member)| (member.instance.is_none(), member.instance.clone(), *id));
 
     let mut subscribers: BTreeMap<TopicId, u32> = BTreeMap::new();

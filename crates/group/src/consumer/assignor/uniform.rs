@@ -27,29 +27,32 @@ pub(super) fn assign(group: &GroupSpec) -> BTreeMap<MemberId, Partitions> {
     for (position, (id, member)) in group.members.iter().enumerate() {
         let may_have_extra = extra > 0;
         let max_quota = min_quota + usize::from(may_have_extra);
-        let (member_partitions, mut quota) =
+        let (member_partitions, mut missing) =
             retain_partitions(group, &member.previous_target, subscribed, max_quota, &mut free);
 
-        let mut takes_extra = may_have_extra;
-        // The member has not filled its extra slot (one partition above `min_quota`). If enough members remain to take
-        // all extra slots, leave it to them: one of them may be able to keep a partition that it already owns.
-        if quota > 0 && may_have_extra && extra < count - position {
-            quota -= 1;
-            takes_extra = false;
-        }
-        if quota > 0 {
-            unfilled.push((id, quota));
+        // A member that has not filled its extra slot (one partition above `min_quota`) passes it on, if enough members
+        // remain to take all extra slots: one of them may be able to keep a partition that it already owns.
+        if may_have_extra {
+            let later_members = count - position - 1;
+            if missing > 0 && later_members >= extra {
+                missing -= 1;
+            } else {
+                extra -= 1;
+            }
         }
 
-        extra -= usize::from(takes_extra);
+        if missing > 0 {
+            unfilled.push((id, missing));
+        }
         assignment.insert(id.clone(), member_partitions);
     }
 
+    // Fill the remaining slots with the free partitions.
     let mut free = free.into_iter();
-    for (id, quota) in unfilled {
+    for (id, missing) in unfilled {
         let Some(member_partitions) = assignment.get_mut(id) else { continue };
         let mut added: BTreeMap<TopicId, Vec<PartitionIndex>> = BTreeMap::new();
-        for (topic, index) in free.by_ref().take(quota) {
+        for (topic, index) in free.by_ref().take(missing) {
             added.entry(topic).or_default().push(index);
         }
         for (topic, partitions) in added {
