@@ -17,6 +17,7 @@ use crate::connection::{Connection, ConnectionOptions};
 use crate::error::{BrokerError, ClientError};
 use crate::metadata::{ClusterMetadata, Node, TopicMetadata};
 use crate::permission::{Requires as _, Resource};
+use crate::retry::MissingTopic;
 use crate::waits::{WaitRegistry, Waits};
 
 /// Options of a client.
@@ -148,8 +149,7 @@ impl Client {
             let metadata = ClusterMetadata::from_wire(response, create_missing);
             if !metadata.brokers.is_empty() {
                 // A broker that is missing from the response is gone and must no longer be contacted.
-                let exists = |id: &NodeId| metadata.broker(*id).is_some();
-                self.state().addresses.retain(|id, _| exists(id));
+                self.state().addresses.retain(|id, _| metadata.broker(*id).is_some());
             }
             self.cache_addresses(&metadata.brokers);
 
@@ -243,7 +243,8 @@ impl Client {
                 }
             };
             // Retry UNKNOWN_TOPIC_OR_PARTITION only if this call asked the broker to create the topic.
-            self.retry(&format!("waiting for topic {name}"), create, attempt).await
+            let missing_topic = if create { MissingTopic::Retry } else { MissingTopic::Fail };
+            self.retry(&format!("waiting for topic {name}"), missing_topic, attempt).await
         })
     }
 
@@ -334,7 +335,8 @@ impl Client {
     ) -> BoxFuture<'a, Result<(NodeId, Connection), ClientError>> {
         Box::pin(async move {
             let what = || format!("coordinator of {} {key}", coordinator_type.name());
-            // Only a member or a producer has its own connection. Its permission includes the lookup's.
+            // The permission to name if the lookup is denied. A dedicated connection is for a member or a producer,
+            // which needs Read or Write anyway, and both imply the Describe that the lookup needs.
             let operation = match (mode, coordinator_type) {
                 (ConnectionMode::Shared, _) => Operation::Describe,
                 (ConnectionMode::Dedicated, CoordinatorType::Group) => Operation::Read,
@@ -355,19 +357,13 @@ impl Client {
                 }
 
                 let response = connection.send(&request).await?;
-                let node = match response.coordinators.first() {
-                    Some(found) => {
-                        BrokerError::check(found.error_code, found.error_message.as_deref(), what)
-                            .requires(operation, coordinator_type.resource(key))?;
-                        found.node_id
-                    }
-                    None => {
-                        let message = response.error_message.as_deref();
-                        BrokerError::check(response.error_code, message, what)
-                            .requires(operation, coordinator_type.resource(key))?;
-                        response.node_id
-                    }
+                let (error_code, message, node) = match response.coordinators.first() {
+                    Some(found) => (found.error_code, &found.error_message, found.node_id),
+                    // Before version 4, the result is at the top level of the response.
+                    None => (response.error_code, &response.error_message, response.node_id),
                 };
+                BrokerError::check(error_code, message.as_deref(), what)
+                    .requires(operation, coordinator_type.resource(key))?;
 
                 let unavailable = || BrokerError {
                     what: what(),
@@ -380,11 +376,12 @@ impl Client {
                     Err(error) if error.code() == Some(ErrorCode::BrokerNotAvailable) => {
                         Err(unavailable().into())
                     }
-                    found => Ok((id, found?)),
+                    Err(error) => Err(error),
+                    Ok(coordinator) => Ok((id, coordinator)),
                 }
             };
 
-            self.retry(&format!("finding the {}", what()), true, find).await
+            self.retry(&format!("finding the {}", what()), MissingTopic::Retry, find).await
         })
     }
 

@@ -133,27 +133,17 @@ impl Client {
         mode: ConnectionMode,
     ) -> Result<Connection, ClientError> {
         let is_shared = mode == ConnectionMode::Shared;
-        if let Some(open) =
-            self.state().nodes.get(&id).filter(|open| is_shared && !open.is_closed())
+        if is_shared
+            && let Some(open) = self.state().nodes.get(&id)
+            && !open.is_closed()
         {
             return Ok(open.clone());
         }
 
-        let cached = self.state().addresses.get(&id).cloned();
-        let advertised = match cached {
-            Some(address) => address,
-            None => {
-                let metadata = self.metadata(Some(&[]), false).await?;
-                let node = metadata.broker(id).map(|node| node.address.clone());
-                node.ok_or_else(|| BrokerError {
-                    what: format!("broker {id}"),
-                    code: ErrorCode::BrokerNotAvailable,
-                    message: None,
-                })?
-            }
-        };
+        let advertised = self.advertised_address(id).await?;
 
-        let open = self.find_open_connection(&advertised).filter(|_| is_shared);
+        // Another connection, such as the bootstrap connection, may already lead to this address.
+        let open = if is_shared { self.find_open_connection(&advertised) } else { None };
         let connection = match open {
             Some(open) => open,
             None => match self.open_connection(advertised.clone()).await {
@@ -170,6 +160,21 @@ impl Client {
             state.nodes.insert(id, connection.clone());
         }
         Ok(connection)
+    }
+
+    /// Returns a broker's cached address, or else looks it up in fresh metadata.
+    async fn advertised_address(&self, id: NodeId) -> Result<HostPort, ClientError> {
+        let cached = self.state().addresses.get(&id).cloned();
+        if let Some(address) = cached {
+            return Ok(address);
+        }
+
+        let metadata = self.metadata(Some(&[]), false).await?;
+        let Some(broker) = metadata.broker(id) else {
+            let code = ErrorCode::BrokerNotAvailable;
+            return Err(BrokerError { what: format!("broker {id}"), code, message: None }.into());
+        };
+        Ok(broker.address.clone())
     }
 
     /// Builds the error for an unreachable broker: either it is down, or its advertised address is wrong.

@@ -347,20 +347,20 @@ impl Connection {
             let decoded =
                 decode_response::<ApiVersionsResponse>(ApiKey::ApiVersions, version, frame.clone());
             let unsupported = ErrorCode::UnsupportedVersion.code();
-            let response = match decoded {
-                Ok(response) if response.error_code != unsupported => response,
-                _ if version == 0 => self.map_decode_error(ApiKey::ApiVersions, decoded)?,
-                _ => {
-                    let fallback =
-                        decode_response::<ApiVersionsResponse>(ApiKey::ApiVersions, 0, frame);
-                    let fallback = self.map_decode_error(ApiKey::ApiVersions, fallback)?;
-                    let own_key = ApiKey::ApiVersions.key();
-                    let supported = fallback.api_keys.iter().find(|api| api.api_key == own_key);
-                    version = supported.map_or(0, |api| api.max_version.clamp(0, version - 1));
-                    continue;
-                }
-            };
+            let is_accepted =
+                decoded.as_ref().is_ok_and(|response| response.error_code != unsupported);
+            if !is_accepted && version > 0 {
+                let fallback =
+                    decode_response::<ApiVersionsResponse>(ApiKey::ApiVersions, 0, frame);
+                let fallback = self.map_decode_error(ApiKey::ApiVersions, fallback)?;
+                let own_key = ApiKey::ApiVersions.key();
+                let supported = fallback.api_keys.iter().find(|api| api.api_key == own_key);
+                // The version always decreases, so the loop ends.
+                version = supported.map_or(0, |api| api.max_version.clamp(0, version - 1));
+                continue;
+            }
 
+            let response = self.map_decode_error(ApiKey::ApiVersions, decoded)?;
             let what = || format!("ApiVersions request to {}", self.address);
             BrokerError::check(response.error_code, None, what)?;
             return Ok(response);

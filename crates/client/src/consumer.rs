@@ -28,6 +28,7 @@ use crate::admin::{Admin, OffsetSpec};
 use crate::client::Client;
 use crate::error::ClientError;
 use crate::metadata::TopicMetadata;
+use crate::retry::MissingTopic;
 use crate::waits::{PendingOperation, WaitGuard};
 use session::FetchSession;
 use tasks::TaskResult;
@@ -433,7 +434,11 @@ pub(crate) fn look_up_offset<'a>(
 ) -> BoxFuture<'a, Result<Offset, ClientError>> {
     Box::pin(async move {
         let what = format!("looking up an offset of {topic}-{partition}");
-        client.retry(&what, true, || look_up_offset_once(client, topic, partition, spec)).await
+        client
+            .retry(&what, MissingTopic::Retry, || {
+                look_up_offset_once(client, topic, partition, spec)
+            })
+            .await
     })
 }
 

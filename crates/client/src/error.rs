@@ -329,13 +329,15 @@ impl ClientError {
 
     /// How the user can resolve the error, as one or more sentences.
     pub fn hint(&self) -> Option<String> {
+        let tls_hint = match self {
+            Self::NoBroker { tried } => tried.iter().find_map(|(_, error)| error.tls_hint()),
+            _ => None,
+        };
+        if let Some(hint) = tls_hint.or_else(|| self.tls_hint()) {
+            return Some(hint.to_owned());
+        }
+
         match self {
-            Self::NoBroker { tried }
-                if tried.iter().any(|(_, error)| error.tls_hint().is_some()) =>
-            {
-                tried.iter().find_map(|(_, error)| error.tls_hint()).map(str::to_owned)
-            }
-            _ if self.tls_hint().is_some() => self.tls_hint().map(str::to_owned),
             _ if self.lacks_controller() => Some(
                 "This request needs the active controller. Check that a majority of the controllers are running and \
                  can reach each other; a controller without a leader logs the voters that it cannot reach."

@@ -335,7 +335,8 @@ impl GroupConsumer {
                 ClientError::Refused(rejection)
                     if rejection.code == ErrorCode::StaleMemberEpoch =>
                 {
-                    retrier.back_off_if(error, true).await?
+                    let is_transient = true;
+                    retrier.back_off_if(error, is_transient).await?
                 }
                 ClientError::Refused(rejection) if !rejection.code.retriable() => {
                     return self.handle_coordinator_error(error);

@@ -151,39 +151,44 @@ impl Login {
 /// Whether OAUTHBEARER tokens come from an identity provider. If `sasl.login.callback.handler.class` is set, the result
 /// depends on that class. Otherwise, it is true if a token endpoint URL is configured.
 fn uses_identity_provider(setting: SettingLookup<'_, '_>) -> Result<bool, LoginError> {
-    let class_of = |key: &'static str| setting(key).map(|class| (key, class));
-    let unsupported =
-        |(key, value): (_, &str)| LoginError::Unsupported { key, value: value.to_owned() };
-    let kafka_class_name = |class: &str| {
-        let inner = class.strip_prefix("org.apache.kafka.common.security.oauthbearer.")?;
-        inner.rsplit('.').next().map(str::to_owned)
-    };
+    const HANDLER_KEY: &str = "sasl.login.callback.handler.class";
 
-    let handler = class_of("sasl.login.callback.handler.class");
-    let uses_provider = match handler.map(|found| (found, kafka_class_name(found.1))) {
+    let uses_provider = match setting(HANDLER_KEY) {
         None => setting("sasl.oauthbearer.token.endpoint.url").is_some(),
-        Some((_, Some(class))) if class == "OAuthBearerLoginCallbackHandler" => true,
-        Some((_, Some(class))) if class == "OAuthBearerUnsecuredLoginCallbackHandler" => false,
-        Some((found, _)) => return Err(unsupported(found)),
+        Some(class) => match kafka_oauth_class_name(class) {
+            Some("OAuthBearerLoginCallbackHandler") => true,
+            Some("OAuthBearerUnsecuredLoginCallbackHandler") => false,
+            _ => return Err(LoginError::Unsupported { key: HANDLER_KEY, value: class.to_owned() }),
+        },
     };
 
+    if uses_provider {
+        check_jwt_retriever(setting)?;
+    }
+    Ok(uses_provider)
+}
+
+/// Fails if a retriever class other than Kafka's own is configured.
+fn check_jwt_retriever(setting: SettingLookup<'_, '_>) -> Result<(), LoginError> {
+    const KEY: &str = "sasl.oauthbearer.jwt.retriever.class";
     const RETRIEVERS: [&str; 4] = [
         "DefaultJwtRetriever",
         "ClientCredentialsJwtRetriever",
         "FileJwtRetriever",
         "JwtBearerJwtRetriever",
     ];
-    let is_known = |class: &str| {
-        kafka_class_name(class)
-            .is_some_and(|kafka_class_name| RETRIEVERS.contains(&&*kafka_class_name))
-    };
 
-    let retriever = class_of("sasl.oauthbearer.jwt.retriever.class");
-    let unknown = retriever.filter(|(_, class)| !is_known(class));
-    match unknown {
-        Some(found) if uses_provider => Err(unsupported(found)),
-        _ => Ok(uses_provider),
+    let Some(class) = setting(KEY) else { return Ok(()) };
+    match kafka_oauth_class_name(class) {
+        Some(name) if RETRIEVERS.contains(&name) => Ok(()),
+        _ => Err(LoginError::Unsupported { key: KEY, value: class.to_owned() }),
     }
+}
+
+/// The simple name of a class in or below Kafka's `oauthbearer` package; `None` for any other class.
+fn kafka_oauth_class_name(class: &str) -> Option<&str> {
+    let inner = class.strip_prefix("org.apache.kafka.common.security.oauthbearer.")?;
+    inner.rsplit('.').next()
 }
 
 /// The state of the SASL exchange between two broker responses.
@@ -207,20 +212,7 @@ pub(crate) async fn authenticate(
         initial_message(login, &connection.address().host.to_string()).await.map_err(failed)?;
 
     let what = || format!("authentication with {}", connection.address());
-    let mechanism = Str::from_static(login.mechanism());
-    let response = connection.send(&SaslHandshakeRequest { mechanism }).await?;
-    let describe_mechanisms = || {
-        // Only a listener without SASL rejects the first handshake of a connection in this way.
-        if response.error_code == ErrorCode::IllegalSaslState.code()
-            && response.mechanisms.is_empty()
-        {
-            return format!("{}: the listener does not use SASL, but this client does", what());
-        }
-
-        let names: Vec<&str> = response.mechanisms.iter().map(|name| &**name).collect();
-        format!("{}: the broker supports {}, not {}", what(), names.join(", "), login.mechanism())
-    };
-    BrokerError::check(response.error_code, None, describe_mechanisms)?;
+    negotiate_mechanism(connection, login, what).await?;
 
     loop {
         let request = SaslAuthenticateRequest { auth_bytes: message.into() };
@@ -237,24 +229,50 @@ pub(crate) async fn authenticate(
                 message = vec![1];
                 state = SaslState::AwaitingResult;
             }
-            SaslState::ScramFinal(verifier) => {
-                verifier.verify(&response.auth_bytes).map_err(scram_failed)?;
-                return Ok(lifetime);
-            }
-            SaslState::Gssapi(gssapi) => {
-                let next = gssapi.respond(response.auth_bytes.to_vec()).await;
-                let (next, gssapi) = next.map_err(failed)?;
-                let next_state = |gssapi| SaslState::Gssapi(Box::new(gssapi));
-                message = next;
-                state = gssapi.map_or(SaslState::AwaitingResult, next_state);
-            }
             SaslState::Scram(client) => {
                 let (next, verifier) = client.answer(&response.auth_bytes).map_err(scram_failed)?;
                 message = next;
                 state = SaslState::ScramFinal(verifier);
             }
+            SaslState::ScramFinal(verifier) => {
+                verifier.verify(&response.auth_bytes).map_err(scram_failed)?;
+                return Ok(lifetime);
+            }
+            SaslState::Gssapi(gssapi) => {
+                let step = gssapi.respond(response.auth_bytes.to_vec()).await;
+                let (next, unfinished) = step.map_err(failed)?;
+                message = next;
+                state = match unfinished {
+                    Some(gssapi) => SaslState::Gssapi(Box::new(gssapi)),
+                    None => SaslState::AwaitingResult,
+                };
+            }
         }
     }
+}
+
+/// Sends SaslHandshake. `what` names the operation in errors.
+async fn negotiate_mechanism(
+    connection: &Connection,
+    login: &Login,
+    what: impl Fn() -> String,
+) -> Result<(), ClientError> {
+    let mechanism = Str::from_static(login.mechanism());
+    let response = connection.send(&SaslHandshakeRequest { mechanism }).await?;
+
+    let describe_mechanisms = || {
+        // Only a listener without SASL rejects the first handshake of a connection in this way.
+        if response.error_code == ErrorCode::IllegalSaslState.code()
+            && response.mechanisms.is_empty()
+        {
+            return format!("{}: the listener does not use SASL, but this client does", what());
+        }
+
+        let names: Vec<&str> = response.mechanisms.iter().map(|name| &**name).collect();
+        format!("{}: the broker supports {}, not {}", what(), names.join(", "), login.mechanism())
+    };
+    BrokerError::check(response.error_code, None, describe_mechanisms)?;
+    Ok(())
 }
 
 /// Builds the first SASL message for the broker at `host`, or returns the reason for the failure.

@@ -101,12 +101,15 @@ impl Producer {
         let id = options.transactional_id.as_deref();
         let coordinator =
             id.map(|id| Coordinator::new(client.clone(), CoordinatorType::Transaction, id));
+
+        // Transactions require idempotence, and idempotence requires acks=all.
         if coordinator.is_some() {
             options.idempotent = true;
             options.acks = Acks::All;
+        } else if options.acks != Acks::All {
+            options.idempotent = false;
         }
 
-        options.idempotent &= options.acks == Acks::All;
         let in_flight_limit =
             if options.idempotent { MAX_IDEMPOTENT_IN_FLIGHT } else { usize::MAX };
         options.in_flight_max = options.in_flight_max.clamp(1, in_flight_limit);
@@ -300,6 +303,7 @@ impl Producer {
         })
     }
 
+    /// Appends a record to a batch of the topic that `last_route` selects.
     fn append(
         &mut self,
         partition: Option<PartitionIndex>,
@@ -312,30 +316,28 @@ impl Producer {
         let bytes = record.encoded_len(0, 0) + RECORD_DELTA_BYTES;
 
         let mut state = shared.state();
-        let fixed = route.fixed_partition(partition, record);
-        let current_queue = route.queues.get(fixed.unwrap_or(route.sticky)).copied().flatten();
-        let queue_with_room = current_queue.filter(|queue| state.queue(*queue).has_room(bytes));
-        let queue = match queue_with_room {
-            Some(queue) => queue,
-            None => {
+        let current_queue = route.current_queue(partition, record);
+        let (queue, has_switched_batch) = match current_queue {
+            Some(queue) if state.queue(queue).has_room(bytes) => (queue, false),
+            _ => {
                 if let Some(full) = current_queue {
                     state.queue(full).close_batch();
                 }
                 route.refresh(&shared.client, &mut state);
-                let index = route
-                    .fixed_partition(partition, record)
-                    .unwrap_or_else(|| route.advance_sticky_partition());
-                route.ensure_queue_with_room(index, bytes, &mut state, &shared.options)?
+                let index = route.partition_for_next_batch(partition, record);
+                (route.ensure_queue_with_room(index, bytes, &mut state, &shared.options)?, true)
             }
         };
 
         state.send_state.stats.buffered_bytes += state.queue(queue).push(record, tag, waiter);
-        self.is_full = shared.options.buffer_bytes <= state.send_state.stats.buffered_bytes;
+        self.is_full = state.send_state.stats.buffered_bytes >= shared.options.buffer_bytes;
         drop(state);
 
         self.bytes_since_yield += bytes;
         self.transaction.mark_ongoing();
-        if queue_with_room.is_none() {
+
+        // Wake the sender per batch, not per record: a closed batch is due now, and a new one needs a linger timer.
+        if has_switched_batch {
             shared.wake_sender.notify_one();
         }
 
@@ -344,6 +346,26 @@ impl Producer {
 }
 
 impl TopicRoute {
+    /// The queue of the record's fixed partition, or else of the sticky one; `None` if that partition has no queue yet.
+    fn current_queue(
+        &self,
+        partition: Option<PartitionIndex>,
+        record: &NewRecord<'_>,
+    ) -> Option<usize> {
+        let index = self.fixed_partition(partition, record).unwrap_or(self.sticky);
+        self.queues.get(index).copied().flatten()
+    }
+
+    /// Chooses the partition for a record that fits no current batch. A key is hashed again, because a
+    /// [refresh](Self::refresh) may have changed the partition count.
+    fn partition_for_next_batch(
+        &mut self,
+        partition: Option<PartitionIndex>,
+        record: &NewRecord<'_>,
+    ) -> usize {
+        self.fixed_partition(partition, record).unwrap_or_else(|| self.advance_sticky_partition())
+    }
+
     /// The record's explicit partition, or the partition for its key.
     fn fixed_partition(
         &self,
@@ -377,6 +399,8 @@ impl TopicRoute {
         self.sticky
     }
 
+    /// If necessary, creates the queue of partition `index` and opens a batch with room for `bytes`. Returns the
+    /// queue's position in `state.queues`.
     fn ensure_queue_with_room(
         &mut self,
         index: usize,

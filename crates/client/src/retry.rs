@@ -32,6 +32,14 @@ pub(crate) struct RetryPolicy {
     pub(crate) outage: bool,
 }
 
+/// What [`Client::retry`] does if a topic does not exist.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MissingTopic {
+    /// Retry, because the topic's creation may be in progress.
+    Retry,
+    Fail,
+}
+
 impl Retrier {
     pub(crate) fn new(client: &Client, what: &str, policy: RetryPolicy) -> Self {
         let now = Instant::now();
@@ -97,14 +105,14 @@ impl Retrier {
         }
 
         // Messages put the error after the operation, so it must not name the same item again.
-        match &mut error {
-            ClientError::Refused(rejection) if self.what.ends_with(&rejection.what) => {
-                "last response".clone_into(&mut rejection.what);
-            }
-            _ => {}
+        if let ClientError::Refused(rejection) = &mut error
+            && self.what.ends_with(&rejection.what)
+        {
+            "last response".clone_into(&mut rejection.what);
         }
         self.wait.set_error(&error);
         self.last_error = Some(Box::new(error));
+
         if self.deadline < Instant::now() + self.backoff {
             return Err(self.timeout_error());
         }
@@ -147,18 +155,16 @@ impl Client {
     pub(crate) async fn retry<T, F, W>(
         &self,
         what: &str,
-        retry_missing_topic: bool,
+        missing_topic: MissingTopic,
         call: F,
     ) -> Result<T, ClientError>
     where
         F: Fn() -> W,
         W: Future<Output = Result<T, ClientError>>,
     {
-        let mut retrier = Retrier::new(
-            self,
-            what,
-            RetryPolicy { missing_topic: retry_missing_topic, outage: false },
-        );
+        let policy =
+            RetryPolicy { missing_topic: missing_topic == MissingTopic::Retry, outage: false };
+        let mut retrier = Retrier::new(self, what, policy);
         loop {
             match retrier.run(call()).await {
                 Ok(result) => return Ok(result),

@@ -138,15 +138,15 @@ impl ShareConsumer {
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<SharedRecord>, ClientError> {
         let deadline = Instant::now() + timeout;
         while self.received.is_empty() {
-            self.failure.take().map_or(Ok(()), Err)?;
+            if let Some(error) = self.failure.take() {
+                return Err(error);
+            }
 
-            let Ok(leaders) =
-                tokio::time::timeout_at(deadline, self.find_partition_leaders()).await
-            else {
-                break;
-            };
+            let lookup = tokio::time::timeout_at(deadline, self.find_partition_leaders());
+            let Ok(found) = lookup.await else { break };
+            let (mut leaders, all_have_leaders) = found?;
 
-            let (mut leaders, all_have_leaders) = leaders?;
+            // A broker with pending acknowledgements gets a request even if there is nothing to fetch from it.
             for node in self.unsent.keys() {
                 leaders.entry(*node).or_default();
             }
@@ -158,10 +158,7 @@ impl ShareConsumer {
                 biased;
                 Some(Ok((session, outcome))) = self.requests.join_next() => self.handle_outcome(session, outcome),
                 Ok(()) = self.assignment.changed() => {}
-                ended = self.heartbeats.join_next() => {
-                    let already_failed = || ClientError::Invalid("the member is no longer in its group because of an earlier error".to_owned());
-                    return Err(ended.and_then(Result::ok).unwrap_or_else(already_failed));
-                }
+                ended = self.heartbeats.join_next() => return Err(heartbeat_error(ended)),
                 () = sleep(RETRY_BACKOFF), if !all_have_leaders => {}
                 () = sleep_until(deadline) => break,
             }
@@ -259,6 +256,16 @@ impl Member {
 
     fn check_error_code(&self, code: i16, message: Option<&Str>) -> Result<(), BrokerError> {
         self.coordinator.check_error_code(code, message.map(Str::as_str))
+    }
+}
+
+/// The error with which the heartbeat task ended. `ended` is `None` if an earlier poll has already returned that error.
+fn heartbeat_error(ended: Option<Result<ClientError, tokio::task::JoinError>>) -> ClientError {
+    match ended {
+        Some(Ok(error)) => error,
+        Some(Err(_)) | None => ClientError::Invalid(
+            "the member is no longer in its group because of an earlier error".to_owned(),
+        ),
     }
 }
 

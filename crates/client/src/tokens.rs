@@ -94,38 +94,15 @@ impl AccessTokens {
         let url = setting("sasl.oauthbearer.token.endpoint.url")
             .ok_or(LoginError::NotSet("sasl.oauthbearer.token.endpoint.url"))?;
         #[cfg(feature = "tls")]
-        let fetches = parse_crl_fetch_flag(setting(CRL_FETCH_KEY))
+        let fetches_crls = parse_crl_fetch_flag(setting(CRL_FETCH_KEY))
             .map_err(|error| LoginError::Provider(error.to_string()))?;
         #[cfg(not(feature = "tls"))]
-        let fetches = false;
-        let mut endpoint = identity_provider_with_crls(url, Some(module), fetches)?;
+        let fetches_crls = false;
+        let mut endpoint = identity_provider_with_crls(url, Some(module), fetches_crls)?;
 
-        let millis = |name| parse_number(setting, name).map(|ms| ms.map(Duration::from_millis));
-        let seconds = |name| parse_number(setting, name).map(|time| time.map(Duration::from_secs));
-        // In Java, 0 means no timeout; use the default instead, so that authentication cannot hang.
-        let limit = |name, defaults| {
-            let set = millis(name)?.filter(|time| !time.is_zero());
-            Ok::<_, LoginError>(set.unwrap_or(defaults))
-        };
-        endpoint.connect_timeout =
-            limit("sasl.login.connect.timeout.ms", endpoint.connect_timeout)?;
-        endpoint.answer_timeout = limit("sasl.login.read.timeout.ms", endpoint.answer_timeout)?;
-
-        let defaults = TokenRenewal::default();
-        let default_retry = LoginRetry::default();
-        let factor = "sasl.login.refresh.window.factor";
-        let jitter = "sasl.login.refresh.window.jitter";
-        let renewal = TokenRenewal {
-            window_factor: parse_number(setting, factor)?.unwrap_or(defaults.window_factor),
-            window_jitter: parse_number(setting, jitter)?.unwrap_or(defaults.window_jitter),
-            min_period: seconds("sasl.login.refresh.min.period.seconds")?
-                .unwrap_or(defaults.min_period),
-            buffer: seconds("sasl.login.refresh.buffer.seconds")?.unwrap_or(defaults.buffer),
-        };
-        let retry = LoginRetry {
-            first: millis("sasl.login.retry.backoff.ms")?.unwrap_or(default_retry.first),
-            total: millis("sasl.login.retry.backoff.max.ms")?.unwrap_or(default_retry.total),
-        };
+        set_timeouts(&mut endpoint, setting)?;
+        let renewal = parse_renewal(setting)?;
+        let retry = parse_retry(setting)?;
 
         let credentials = if endpoint.is_file() {
             None
@@ -273,6 +250,43 @@ impl TokenError {
             Self::Unusable { .. } | Self::Assertion { .. } => true,
         }
     }
+}
+
+/// In Java, a timeout of 0 means none. Here it keeps the default, so that authentication cannot hang.
+fn set_timeouts(endpoint: &mut Endpoint, setting: SettingLookup<'_, '_>) -> Result<(), LoginError> {
+    if let Some(millis @ 1..) = parse_number::<u64>(setting, "sasl.login.connect.timeout.ms")? {
+        endpoint.connect_timeout = Duration::from_millis(millis);
+    }
+    if let Some(millis @ 1..) = parse_number::<u64>(setting, "sasl.login.read.timeout.ms")? {
+        endpoint.answer_timeout = Duration::from_millis(millis);
+    }
+    Ok(())
+}
+
+fn parse_renewal(setting: SettingLookup<'_, '_>) -> Result<TokenRenewal, LoginError> {
+    let factor = parse_number(setting, "sasl.login.refresh.window.factor")?;
+    let jitter = parse_number(setting, "sasl.login.refresh.window.jitter")?;
+    let min_period = parse_number(setting, "sasl.login.refresh.min.period.seconds")?;
+    let buffer = parse_number(setting, "sasl.login.refresh.buffer.seconds")?;
+
+    let defaults = TokenRenewal::default();
+    Ok(TokenRenewal {
+        window_factor: factor.unwrap_or(defaults.window_factor),
+        window_jitter: jitter.unwrap_or(defaults.window_jitter),
+        min_period: min_period.map_or(defaults.min_period, Duration::from_secs),
+        buffer: buffer.map_or(defaults.buffer, Duration::from_secs),
+    })
+}
+
+fn parse_retry(setting: SettingLookup<'_, '_>) -> Result<LoginRetry, LoginError> {
+    let first = parse_number(setting, "sasl.login.retry.backoff.ms")?;
+    let total = parse_number(setting, "sasl.login.retry.backoff.max.ms")?;
+
+    let defaults = LoginRetry::default();
+    Ok(LoginRetry {
+        first: first.map_or(defaults.first, Duration::from_millis),
+        total: total.map_or(defaults.total, Duration::from_millis),
+    })
 }
 
 fn parse_number<T: std::str::FromStr>(

@@ -109,6 +109,15 @@ impl LastActivity {
     }
 }
 
+/// The progress of an incomplete frame that holds memory from the budget.
+#[derive(Clone, Copy)]
+struct PartialFrame {
+    /// When the frame began to hold memory.
+    since: Instant,
+    /// The number of bytes received since then.
+    received_bytes: usize,
+}
+
 pub(crate) struct Connection<S: Service> {
     shared: Arc<SharedServerState<S>>,
     context: Arc<ConnectionContext>,
@@ -127,9 +136,7 @@ pub(crate) struct Connection<S: Service> {
     drain: Option<DrainSignal>,
     last_progress: Instant,
     activity: Arc<LastActivity>,
-    /// Set while an incomplete frame holds memory from the budget: the time at which that began, and the number of
-    /// bytes received since.
-    partial_frame: Option<(Instant, usize)>,
+    partial_frame: Option<PartialFrame>,
     timer: Pin<Box<Sleep>>,
     /// The connection is muted until this timer fires, because the client is throttled.
     throttle: Option<Pin<Box<Sleep>>>,
@@ -405,13 +412,15 @@ impl<S: Service> Connection<S> {
             self.waiting_for_budget = None;
             self.reader.grant(permit);
         }
-        let mut dispatched = 0;
+
+        let mut has_read_frame = false;
         while self.slots.len() < self.shared.limits.in_flight_max
             && self.context.throttle_ms.load(Relaxed) == 0
         {
             let configured = self.shared.limits.frame_size_max;
             let Some(session) = &self.session else { return Err(CloseReason::Drained) };
             let limit = self.shared.service.frame_size_max(session, configured);
+
             match self.reader.next_frame(limit, &self.shared.budget) {
                 Err(error) => {
                     // Requests before the malformed frame still get their responses.
@@ -420,13 +429,15 @@ impl<S: Service> Connection<S> {
                     return Ok(ReadOutcome::Progress);
                 }
                 Ok(ReadStep::Frame(frame, memory)) => {
-                    dispatched += 1;
+                    has_read_frame = true;
                     self.partial_frame = None;
 
                     let is_last = if self.should_hold(&frame) {
                         self.hold(frame, memory)?
                     } else {
-                        self.release_held()? || self.dispatch(limit, frame, memory)
+                        // The held requests arrived earlier, so they go first. One of them may close the connection.
+                        let is_closing = self.release_held()?;
+                        is_closing || self.dispatch(limit, frame, memory)
                     };
                     if is_last {
                         return Ok(ReadOutcome::Progress);
@@ -437,7 +448,7 @@ impl<S: Service> Connection<S> {
                     self.waiting_for_budget = Some(Box::pin(wait));
                     return Ok(ReadOutcome::Progress);
                 }
-                Ok(ReadStep::NeedBytes) if dispatched > 0 => return Ok(ReadOutcome::Progress),
+                Ok(ReadStep::NeedBytes) if has_read_frame => return Ok(ReadOutcome::Progress),
                 Ok(ReadStep::NeedBytes) => return self.read_from_socket(cx),
             }
         }
@@ -452,8 +463,8 @@ impl<S: Service> Connection<S> {
                 NetStats::add(&self.shared.stats.traffic.local().received_bytes, bytes);
                 NetStats::add(&self.context.received_bytes, bytes);
                 self.record_progress();
-                if let Some((_, arrived)) = &mut self.partial_frame {
-                    *arrived += bytes;
+                if let Some(partial) = &mut self.partial_frame {
+                    partial.received_bytes += bytes;
                 }
                 Ok(ReadOutcome::Progress)
             }
@@ -469,8 +480,9 @@ impl<S: Service> Connection<S> {
         let shared = &self.shared;
 
         let accepts_many = shared.service.gathers(session);
+        // `frame` itself takes one slot.
         let mut free_slots = shared.limits.in_flight_max - self.slots.len() - 1;
-        let mut next = || {
+        let mut next_buffered_frame = || {
             if !accepts_many {
                 return None;
             }
@@ -480,7 +492,9 @@ impl<S: Service> Connection<S> {
                 _ => None,
             }
         };
-        let Some(second) = next() else {
+
+        let Some((second_frame, second_memory)) = next_buffered_frame() else {
+            // A single frame is passed on its own, which needs no allocation.
             NetStats::add(&shared.stats.traffic.local().requests, 1);
             let handled = self
                 .activity
@@ -489,9 +503,9 @@ impl<S: Service> Connection<S> {
             return self.push_slot(handled, memory);
         };
 
-        let mut frames = vec![frame, second.0];
-        let mut permits = vec![memory, second.1];
-        while let Some((frame, memory)) = next() {
+        let mut frames = vec![frame, second_frame];
+        let mut permits = vec![memory, second_memory];
+        while let Some((frame, memory)) = next_buffered_frame() {
             frames.push(frame);
             permits.push(memory);
         }
@@ -546,16 +560,13 @@ impl<S: Service> Connection<S> {
             let limits = &self.shared.limits;
             let timeout =
                 if holds_memory { limits.stall_max.min(limits.idle_max) } else { limits.idle_max };
-            let mut deadline = self.last_progress + timeout;
 
-            if !holds_memory || self.waiting_for_budget.is_some() {
-                self.partial_frame = None;
+            let mut deadline = self.last_progress + timeout;
+            let is_receiving_frame = holds_memory && self.waiting_for_budget.is_none();
+            if is_receiving_frame {
+                deadline = deadline.min(self.minimum_rate_deadline());
             } else {
-                // Every byte resets the stall timeout, so also require a minimum average rate. Otherwise a peer could
-                // hold memory indefinitely by trickling bytes.
-                let (since, arrived) = *self.partial_frame.get_or_insert((self.last_progress, 0));
-                let allowance = Duration::from_millis(arrived as u64 * 1000 / MIN_BYTES_PER_SECOND);
-                deadline = deadline.min(since + limits.stall_max + allowance);
+                self.partial_frame = None;
             }
 
             if deadline < self.timer.deadline() {
@@ -579,9 +590,21 @@ impl<S: Service> Connection<S> {
             if self.throttle.is_none() && (self.slots.is_empty() || !self.output.is_empty()) {
                 return Poll::Ready(CloseReason::Idle);
             }
+
+            // The peer is waiting for this server, so start the timeout again.
             self.last_progress = now;
             self.timer.as_mut().reset(now + timeout);
         }
+    }
+
+    /// When the incomplete frame falls below the minimum average rate; the first call starts the measurement. Every
+    /// byte resets the stall timeout, so without this limit a peer could hold memory indefinitely by trickling bytes.
+    fn minimum_rate_deadline(&mut self) -> Instant {
+        let new_frame = PartialFrame { since: self.last_progress, received_bytes: 0 };
+        let partial = *self.partial_frame.get_or_insert(new_frame);
+
+        let allowance_ms = partial.received_bytes as u64 * 1000 / MIN_BYTES_PER_SECOND;
+        partial.since + self.shared.limits.stall_max + Duration::from_millis(allowance_ms)
     }
 }
 

@@ -24,6 +24,7 @@ use hyper_util::rt::TokioIo;
 #[cfg(feature = "tls")]
 use ottla_tls::ClientTls;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 #[cfg(feature = "tls")]
@@ -290,18 +291,21 @@ impl Endpoint {
                 .header(CACHE_CONTROL, "no-cache")
                 .body(Full::new(body))
                 .map_err(|error| FetchError::Http(error.to_string()))?;
+
             let mut connection = self.connect().await?;
-            let response = async {
+            let send_and_receive = async {
                 let response = connection.send_request(request).await?;
                 let location = response.header("location").map(str::to_owned);
                 let status = response.status();
                 let body = response.body(self.answer_max).await?;
-                Ok((HttpResponse { status, body }, location))
+                io::Result::Ok((HttpResponse { status, body }, location))
             };
-            let response: Result<io::Result<_>, _> =
-                tokio::time::timeout(self.answer_timeout, response).await;
-            let response = response.map_err(|_| FetchError::TimedOut(self.answer_timeout))?;
-            response.map_err(|error| match error.kind() {
+            let Ok(result) = tokio::time::timeout(self.answer_timeout, send_and_receive).await
+            else {
+                return Err(FetchError::TimedOut(self.answer_timeout));
+            };
+
+            result.map_err(|error| match error.kind() {
                 io::ErrorKind::FileTooLarge => FetchError::TooLong(self.answer_max),
                 _ => FetchError::Http(ottla_types::format_with_causes(&error)),
             })
@@ -322,38 +326,67 @@ impl Endpoint {
             let Location::Http { host, port, authority, is_encrypted, .. } = &self.location else {
                 return Err(FetchError::File(io::ErrorKind::Unsupported.into()));
             };
+
             #[cfg(feature = "tls")]
-            if *is_encrypted && let Some(tls) = self.tls.clone() {
-                let reloaded = tokio::task::spawn_blocking(move || tls.reload(wall_time())).await;
-                if let Ok(Err(error)) = reloaded {
-                    let error = ottla_types::format_with_causes(&error);
-                    tracing::warn!(%host, %error, "failed to reload the stores for HTTPS; keeping the previous ones");
-                }
+            if *is_encrypted {
+                self.reload_tls_stores(host).await;
             }
+
             let timeout = self.connect_timeout;
             let connect = async {
                 let stream = connect_any(host, *port, timeout).await?;
-                if !is_encrypted {
-                    return Ok(HttpConnection::from_stream(stream, authority).await);
+                if *is_encrypted {
+                    self.start_https(stream, host, authority).await
+                } else {
+                    start_http(stream, authority).await
                 }
-
-                #[cfg(feature = "tls")]
-                if let Some(tls) = &self.tls {
-                    let session = start_tls(&stream, host, tls, timeout).await?;
-                    let stream = TlsStream::from_session(stream, session);
-                    return Ok(HttpConnection::from_stream(stream, authority).await);
-                }
-
-                Err(ConnectError::Insecure {
-                    host: host.clone(),
-                    reason: "TLS is not configured".to_owned(),
-                })
             };
-            let timed_out = |_| ConnectError::TimedOut { host: host.clone(), port: *port, timeout };
-            let connection = tokio::time::timeout(timeout, connect).await.map_err(timed_out)??;
-            connection.map_err(|error| FetchError::Http(ottla_types::format_with_causes(&error)))
+
+            let Ok(result) = tokio::time::timeout(timeout, connect).await else {
+                return Err(
+                    ConnectError::TimedOut { host: host.clone(), port: *port, timeout }.into()
+                );
+            };
+            result
         })
     }
+
+    /// A failure is only logged, and the previous stores stay in use.
+    #[cfg(feature = "tls")]
+    async fn reload_tls_stores(&self, host: &str) {
+        let Some(tls) = self.tls.clone() else { return };
+
+        let reloaded = tokio::task::spawn_blocking(move || tls.reload(wall_time())).await;
+        if let Ok(Err(error)) = reloaded {
+            let error = ottla_types::format_with_causes(&error);
+            tracing::warn!(%host, %error, "failed to reload the stores for HTTPS; keeping the previous ones");
+        }
+    }
+
+    #[cfg_attr(not(feature = "tls"), allow(unused_variables, reason = "always fails without TLS"))]
+    async fn start_https(
+        &self,
+        stream: TcpStream,
+        host: &str,
+        authority: &str,
+    ) -> Result<HttpConnection, FetchError> {
+        #[cfg(feature = "tls")]
+        if let Some(tls) = &self.tls {
+            let session = start_tls(&stream, host, tls, self.connect_timeout).await?;
+            return start_http(TlsStream::from_session(stream, session), authority).await;
+        }
+
+        let reason = "TLS is not configured".to_owned();
+        Err(ConnectError::Insecure { host: host.to_owned(), reason }.into())
+    }
+}
+
+async fn start_http(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    authority: &str,
+) -> Result<HttpConnection, FetchError> {
+    let connection = HttpConnection::from_stream(stream, authority).await;
+    connection.map_err(|error| FetchError::Http(ottla_types::format_with_causes(&error)))
 }
 
 impl Location {

@@ -107,14 +107,14 @@ impl OutputQueue {
         let mut slices = [IoSlice::new(&[]); SLICES_MAX];
         let mut used = 0;
         let mut remaining = SCRATCH_LEN;
-        let mut range = None;
+        let mut first_file = None;
 
         for (slot, item) in slices.iter_mut().zip(&self.queue) {
             let bytes: &[u8] = match item {
                 OutputPart::Size { prefix, sent } => prefix.get(*sent..).unwrap_or(&[]),
                 OutputPart::Bytes(bytes) => bytes,
                 OutputPart::File(file) => {
-                    range = Some(file);
+                    first_file = Some(file);
                     break;
                 }
             };
@@ -127,7 +127,10 @@ impl OutputQueue {
             }
         }
 
-        let Some(file) = range else { return writer.encrypt(slices.get(..used).unwrap_or(&[])) };
+        let Some(file) = first_file else {
+            return writer.encrypt(slices.get(..used).unwrap_or(&[]));
+        };
+
         writer.pool().with_scratch(|scratch| {
             let len = file.len.min(remaining);
             let scratch = scratch.get_mut(..len).unwrap_or_default();
@@ -136,6 +139,7 @@ impl OutputQueue {
                 return Err(truncated_file_error());
             }
 
+            // Copy the array, because `slices` outlives `scratch` and so cannot refer to it.
             let mut with_file = slices;
             if let Some(slot) = with_file.get_mut(used) {
                 *slot = IoSlice::new(scratch.get(..read).unwrap_or_default());

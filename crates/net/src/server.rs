@@ -129,8 +129,9 @@ impl Server {
         });
 
         let ids = Arc::new(AtomicU64::new(0));
-        let table = Arc::clone(&open);
-        let start = move |listener: BoundListener, index| {
+        let open_for_acceptors = Arc::clone(&open);
+        // The handle keeps this closure, to start the listeners that are added later too.
+        let start_acceptor = move |listener: BoundListener, index| {
             let runtime = listener.runtime.clone();
             let shared = match &listener.options.budget {
                 Some(budget) => Arc::new(shared.with_budget(budget.clone())),
@@ -140,10 +141,11 @@ impl Server {
                 listener,
                 index,
                 shared: Arc::clone(&shared),
-                open: Arc::clone(&table),
+                open: Arc::clone(&open_for_acceptors),
                 ids: Arc::clone(&ids),
                 drained: drained.clone(),
             };
+
             let ready = Arc::clone(&shared.service).ready(&acceptor.listener.name);
             runtime.spawn(essential::task("acceptor", async move {
                 ready.await;
@@ -151,7 +153,7 @@ impl Server {
             }))
         };
 
-        let handle = ListenersHandle::new(Box::new(start), limits.clone());
+        let handle = ListenersHandle::new(Box::new(start_acceptor), limits.clone());
         for (index, listener) in listeners.into_iter().enumerate() {
             handle.add_with_index(listener, index);
         }
@@ -338,10 +340,14 @@ impl OpenConnections {
             RateDecision::Accept(Duration::ZERO) => {}
             RateDecision::Accept(delay) => tokio::time::sleep(delay).await,
         }
+
         loop {
+            // Register for the notification before the check, so that a change right after the check is not missed.
             let changed = self.changed.notified();
             tokio::pin!(changed);
             changed.as_mut().enable();
+
+            // The block releases the lock before the wait.
             {
                 let mut table = self.table.lock();
                 match table.quota.try_admit(id, listener_index, ip) {
@@ -462,25 +468,12 @@ impl<S: Service> Acceptor<S> {
             }
         };
 
-        let configured =
-            configure_socket(&stream, &self.listener.options).and_then(|()| stream.local_addr());
-        let Ok(local) = configured.map(canonical) else { return };
+        if configure_socket(&stream, &self.listener.options).is_err() {
+            return;
+        }
+        let Ok(local) = stream.local_addr().map(canonical) else { return };
 
-        let mut context = ConnectionContext {
-            id,
-            // A copy, because requests clone it, and connections must not share its reference count.
-            listener: Arc::from(&*self.listener.name),
-            listener_index: self.index,
-            local,
-            peer,
-            #[cfg(feature = "tls")]
-            tls: None,
-            received_bytes: AtomicU64::default(),
-            sent_bytes: AtomicU64::default(),
-            throttled_ms: AtomicU64::default(),
-            throttle_ms: AtomicU32::default(),
-            coalescing_micros: AtomicU32::default(),
-        };
+        let mut context = self.new_context(id, local, peer);
         NetStats::add(&self.shared.stats.accepted, 1);
 
         let shared = Arc::clone(&self.shared);
@@ -511,6 +504,24 @@ impl<S: Service> Acceptor<S> {
         });
 
         self.open.attach_task(id, task);
+    }
+
+    fn new_context(&self, id: u64, local: SocketAddr, peer: SocketAddr) -> ConnectionContext {
+        ConnectionContext {
+            id,
+            // A copy, because requests clone it, and connections must not share its reference count.
+            listener: Arc::from(&*self.listener.name),
+            listener_index: self.index,
+            local,
+            peer,
+            #[cfg(feature = "tls")]
+            tls: None,
+            received_bytes: AtomicU64::default(),
+            sent_bytes: AtomicU64::default(),
+            throttled_ms: AtomicU64::default(),
+            throttle_ms: AtomicU32::default(),
+            coalescing_micros: AtomicU32::default(),
+        }
     }
 
     /// Closes a connection that exceeds a per-IP limit.

@@ -62,7 +62,7 @@ impl<'a> RawRecords<'a> {
         take_bytes(&mut fields, 1, "record attributes")?;
         let timestamp_delta = read_varlong(&mut fields, "record timestamp delta")?;
 
-        let from_offset = fields;
+        let from_offset_delta = fields;
         let delta = read_varint(&mut fields, "record offset delta")?;
         let offset = u32::try_from(delta)
             .ok()
@@ -70,12 +70,13 @@ impl<'a> RawRecords<'a> {
         let kind = DecodeErrorKind::InvalidValue(delta.into());
         let offset = offset.ok_or(DecodeError { field: "record offset delta", kind })?;
 
+        // A negative length means that the key or value is null.
         let key = match usize::try_from(read_varint(&mut fields, "record key")?) {
             Ok(len) => Some(take_bytes(&mut fields, len, "record key")?),
             Err(_) => None,
         };
-        let value = read_varint(&mut fields, "record value")?;
-        if let Ok(len) = usize::try_from(value) {
+        let value_len = read_varint(&mut fields, "record value")?;
+        if let Ok(len) = usize::try_from(value_len) {
             take_bytes(&mut fields, len, "record value")?;
         }
 
@@ -83,9 +84,9 @@ impl<'a> RawRecords<'a> {
             offset: Offset(offset),
             timestamp: timestamp_of(self.header, timestamp_delta),
             key,
-            has_value: value >= 0,
+            has_value: value_len >= 0,
             encoded,
-            fields: from_offset,
+            fields: from_offset_delta,
         })
     }
 }
@@ -169,6 +170,7 @@ pub fn write_retained_records(
     written
 }
 
+/// Like [`write_retained_records`], but leaves a partial batch in `out` after an error.
 fn append_retained_records(
     header: &BatchHeader,
     body: &[u8],
@@ -178,7 +180,10 @@ fn append_retained_records(
 ) -> Result<Result<(), BuildError>, BatchError> {
     let horizon = horizon.or_else(|| delete_horizon(header));
     let mut new = BatchHeader { max_timestamp: Timestamp::NONE, record_count: 0, ..*header };
-    let mut base = horizon;
+    // A delete horizon is stored as the base timestamp. Without one, the first retained record provides the base.
+    let mut base_timestamp = horizon;
+
+    // Reserve space for the header, which depends on the records.
     let start = out.len();
     out.extend_from_slice(&[0; HEADER_LEN]);
 
@@ -188,7 +193,7 @@ fn append_retained_records(
             continue;
         }
 
-        let base = *base.get_or_insert(record.timestamp);
+        let base = *base_timestamp.get_or_insert(record.timestamp);
         let delta_unchanged = base == header.base_timestamp
             && header.attributes.timestamp_type() == TimestampType::CreateTime;
         if delta_unchanged {
@@ -201,23 +206,31 @@ fn append_retained_records(
     }
 
     assert!(new.record_count > 0, "retain needs at least one record; use emptied instead");
-    new.base_timestamp = base.unwrap_or(Timestamp::NONE);
+    new.base_timestamp = base_timestamp.unwrap_or(Timestamp::NONE);
     if horizon.is_some() {
         new.attributes.0 |= DELETE_HORIZON_BIT;
     }
 
     let codec = header.compression()?;
+    let build_result = finish_batch(new, codec, start, out);
+    Ok(build_result)
+}
+
+/// Compresses the records of the batch that begins at `start` in `out`, and fills in its header.
+fn finish_batch(
+    header: BatchHeader,
+    codec: Compression,
+    start: usize,
+    out: &mut Vec<u8>,
+) -> Result<(), BuildError> {
     if codec != Compression::None {
         let records = out.get(start + HEADER_LEN..).unwrap_or_default();
-        let compressed = match compress(CompressionSettings::from(codec), records) {
-            Ok(compressed) => compressed,
-            Err(error) => return Ok(Err(error)),
-        };
+        let compressed = compress(CompressionSettings::from(codec), records)?;
         out.truncate(start + HEADER_LEN);
         out.extend_from_slice(&compressed);
     }
 
-    Ok(fill_in_header(new, out.get_mut(start..).unwrap_or_default()))
+    fill_in_header(header, out.get_mut(start..).unwrap_or_default())
 }
 
 /// Writes a batch without records in place of a fully compacted one, to preserve its producer state or last offset.

@@ -34,37 +34,43 @@ impl Crl {
     /// # Errors
     /// Fails if there is no list or a list is corrupt.
     pub fn parse_all(bytes: &[u8], place: &str) -> Result<Vec<Self>, TlsError> {
-        let malformed = |reason| StoreError::malformed(reason).with_location(place);
-        let parse = |der: &[u8]| {
-            let list = X509Crl::from_der(der)
-                .map_err(|_| malformed("it is corrupt or contains no CRL in PEM or DER format"))?;
-            if list.to_der().is_ok_and(|encoded| encoded.len() < der.len()) {
-                return Err(malformed(
-                    "it has trailing bytes after its CRL; a file with several CRLs must be in PEM format",
-                ));
-            }
-            Ok(Self {
-                list: Arc::new(list),
-                digest: openssl::sha::sha256(der),
-                verified: Arc::default(),
-            })
-        };
+        const DER_SEQUENCE_TAG: u8 = 0x30;
 
         // Tell DER from PEM by a zero byte: PEM text has none, whereas the signature of a DER CRL begins with one.
-        match (bytes.contains(&0), bytes.first()) {
-            (true, Some(0x30)) | (_, None) => Ok(vec![parse(bytes)?]),
-            (true, _) => Err(malformed(pem::NOT_TEXT)),
-            (false, _) => {
-                let text = String::from_utf8_lossy(bytes);
-                match pem::parse_sections(&text, "X509 CRL")
-                    .map_err(|error| error.with_location(place))?
-                    .as_slice()
-                {
-                    [] => Ok(vec![parse(bytes)?]),
-                    sections => sections.iter().map(|section| parse(&section.bytes)).collect(),
-                }
-            }
+        let is_binary = bytes.contains(&0);
+        if is_binary && bytes.first() != Some(&DER_SEQUENCE_TAG) {
+            return Err(StoreError::malformed(pem::NOT_TEXT).with_location(place));
         }
+        if is_binary || bytes.is_empty() {
+            return Ok(vec![Self::parse_der(bytes, place)?]);
+        }
+
+        let text = String::from_utf8_lossy(bytes);
+        let sections =
+            pem::parse_sections(&text, "X509 CRL").map_err(|error| error.with_location(place))?;
+        if sections.is_empty() {
+            // It is not PEM after all, so let the DER parser report the error.
+            return Ok(vec![Self::parse_der(bytes, place)?]);
+        }
+        sections.iter().map(|section| Self::parse_der(&section.bytes, place)).collect()
+    }
+
+    fn parse_der(der: &[u8], place: &str) -> Result<Self, TlsError> {
+        let malformed = |reason| StoreError::malformed(reason).with_location(place);
+
+        let list = X509Crl::from_der(der)
+            .map_err(|_| malformed("it is corrupt or contains no CRL in PEM or DER format"))?;
+        if list.to_der().is_ok_and(|encoded| encoded.len() < der.len()) {
+            return Err(malformed(
+                "it has trailing bytes after its CRL; a file with several CRLs must be in PEM format",
+            ));
+        }
+
+        Ok(Self {
+            list: Arc::new(list),
+            digest: openssl::sha::sha256(der),
+            verified: Arc::default(),
+        })
     }
 
     /// Whether a cache must keep this CRL in addition to the newly `fetched` ones, so that a stale mirror cannot undo a

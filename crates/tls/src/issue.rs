@@ -143,8 +143,11 @@ impl Authority {
                 ExtendedKeyUsage::new().server_auth().client_auth().build()?,
                 AuthorityKeyIdentifier::new().keyid(false).build(&context)?,
             ];
-            let names = (!hosts.is_empty()).then(|| names.build(&context)).transpose()?;
-            extensions.into_iter().chain(names).try_for_each(|it| builder.append_extension(it))?;
+            let alternative_names =
+                if hosts.is_empty() { None } else { Some(names.build(&context)?) };
+            for extension in extensions.into_iter().chain(alternative_names) {
+                builder.append_extension(extension)?;
+            }
 
             builder.sign(&self.key, MessageDigest::sha256())?;
             to_pem(&builder.build(), &key)

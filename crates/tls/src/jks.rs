@@ -21,6 +21,7 @@ const TRUSTED_CERTIFICATE_ENTRY: usize = 2;
 pub(crate) fn parse(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<Entry>, StoreError> {
     let (body, digest) = bytes.split_last_chunk::<SHA1_OUTPUT_LEN>().ok_or_else(truncated_error)?;
     if let Some(password) = passwords.store {
+        // The JKS format hashes this fixed phrase between the password and the body.
         let hash = Sha1::new_with_prefix(utf16_be(password)).chain_update(b"Mighty Aphrodite");
         if hash.chain_update(body).finalize()[..] != digest[..] {
             return Err(StoreError::WrongPassword("store"));

@@ -19,6 +19,13 @@ use crate::{ber, store};
 /// The maximum iteration count, as in Java.
 const ITERATIONS_MAX: i32 = 5_000_000;
 
+// The PKCS #12 schemes, by the last component of their OIDs (RFC 7292, appendix C).
+const TRIPLE_DES_3_KEYS: u64 = 3;
+const RC2_128_BITS: u64 = 5;
+const RC2_40_BITS: u64 = 6;
+/// The block size of both Triple DES and RC2, in bytes.
+const PKCS12_IV_LEN: usize = 8;
+
 type Plaintext = Zeroizing<Vec<u8>>;
 
 /// An AlgorithmIdentifier.
@@ -124,22 +131,22 @@ impl Algorithm {
 
         let derive =
             |kind, len| Zeroizing::new(kdf::derive_key::<Sha1>(password, &salt, kind, count, len));
-        let key = |len| derive(Pkcs12KeyType::EncryptionKey, len);
-        let iv = derive(Pkcs12KeyType::Iv, 8);
-        let rc2 = |len| {
-            let cipher = rc2::Rc2::new_with_eff_key_len(&key(len), len * 8);
-            cbc::Decryptor::inner_iv_slice_init(cipher, &iv)
-                .ok()
-                .and_then(|it| decrypt_and_unpad(it, data))
-        };
+        let derive_key = |key_len| derive(Pkcs12KeyType::EncryptionKey, key_len);
+        let iv = derive(Pkcs12KeyType::Iv, PKCS12_IV_LEN);
 
         match scheme {
-            3 => {
-                let cipher = cbc::Decryptor::<des::TdesEde3>::new_from_slices(&key(24), &iv);
-                Ok(cipher.ok().and_then(|cipher| decrypt_and_unpad(cipher, data)))
+            TRIPLE_DES_3_KEYS => {
+                let key_len = 24;
+                let decryptor =
+                    cbc::Decryptor::<des::TdesEde3>::new_from_slices(&derive_key(key_len), &iv);
+                Ok(decryptor.ok().and_then(|decryptor| decrypt_and_unpad(decryptor, data)))
             }
-            5 => Ok(rc2(16)),
-            6 => Ok(rc2(5)),
+            RC2_128_BITS | RC2_40_BITS => {
+                let key_bits = if scheme == RC2_128_BITS { 128 } else { 40 };
+                let cipher = rc2::Rc2::new_with_eff_key_len(&derive_key(key_bits / 8), key_bits);
+                let decryptor = cbc::Decryptor::inner_iv_slice_init(cipher, &iv);
+                Ok(decryptor.ok().and_then(|decryptor| decrypt_and_unpad(decryptor, data)))
+            }
             _ => Err(unsupported_error("its encryption scheme")),
         }
     }

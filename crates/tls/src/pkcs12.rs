@@ -36,6 +36,8 @@ const TRUSTED_KEY_USAGE: &[u64] = &[2, 16, 840, 1, 113_894, 746_875, 1, 1];
 const ANY_EXTENDED_KEY_USAGE: &[u64] = &[2, 5, 29, 37, 0];
 const SHA1: &[u64] = &[1, 3, 14, 3, 2, 26];
 
+/// The version of the store format.
+const PFX_VERSION: u8 = 3;
 /// The iteration count of the MAC key derivation, as in Java.
 const MAC_ITERATIONS: i32 = 10_000;
 
@@ -47,58 +49,66 @@ pub(crate) fn build_trust_store(
     password: &str,
     salt: &[u8],
 ) -> Vec<u8> {
-    fn write_typed_value(writer: DERWriter<'_>, oid: &[u64], value: &[u8]) {
-        writer.write_sequence(|fields| {
-            fields.next().write_oid(&ObjectIdentifier::from_slice(oid));
-            fields.next().write_tagged(Tag::context(0), |it| it.write_bytes(value));
-        });
-    }
+    let bags = encode_sequence_of_one(|bag| write_certificate_bag(bag, certificate, alias));
+    let safe = encode_sequence_of_one(|part| write_typed_value(part, DATA, &bags));
 
-    fn write_attribute(writer: DERWriter<'_>, oid: &[u64], value: impl FnOnce(DERWriter<'_>)) {
-        writer.write_sequence(|fields| {
-            fields.next().write_oid(&ObjectIdentifier::from_slice(oid));
-            fields.next().write_set_of(|values| value(values.next()));
-        });
-    }
-
-    let list_of = |write_item: &dyn Fn(DERWriter<'_>)| {
-        yasna::construct_der(|list| list.write_sequence(|items| write_item(items.next())))
-    };
-    let bags = list_of(&|bag| {
-        bag.write_sequence(|fields| {
-            fields.next().write_oid(&ObjectIdentifier::from_slice(CERTIFICATE_BAG));
-            fields.next().write_tagged(Tag::context(0), |it| {
-                write_typed_value(it, X509_CERTIFICATE, certificate)
-            });
-            fields.next().write_set_of(|all| {
-                let any = ObjectIdentifier::from_slice(ANY_EXTENDED_KEY_USAGE);
-                write_attribute(all.next(), FRIENDLY_NAME, |it| it.write_bmp_string(alias));
-                write_attribute(all.next(), TRUSTED_KEY_USAGE, |it| it.write_oid(&any));
-            });
-        });
-    });
-    let safe = list_of(&|part| write_typed_value(part, DATA, &bags));
-
+    // The first encoding is the standard one.
     let password = pbe::pkcs12_password_encodings(password).swap_remove(0);
     let digest = compute_mac::<Sha1>(&password, salt, MAC_ITERATIONS, &safe);
 
     yasna::construct_der(|store| {
         store.write_sequence(|fields| {
-            fields.next().write_u8(3);
+            fields.next().write_u8(PFX_VERSION);
             write_typed_value(fields.next(), DATA, &safe);
-            fields.next().write_sequence(|mac| {
-                mac.next().write_sequence(|info| {
-                    info.next().write_sequence(|algorithm| {
-                        algorithm.next().write_oid(&ObjectIdentifier::from_slice(SHA1));
-                        algorithm.next().write_null();
-                    });
-                    info.next().write_bytes(&digest);
-                });
-                mac.next().write_bytes(salt);
-                mac.next().write_i32(MAC_ITERATIONS);
-            });
+            write_mac_data(fields.next(), &digest, salt);
         });
     })
+}
+
+fn encode_sequence_of_one(write_item: impl FnOnce(DERWriter<'_>)) -> Vec<u8> {
+    yasna::construct_der(|list| list.write_sequence(|items| write_item(items.next())))
+}
+
+fn write_certificate_bag(writer: DERWriter<'_>, certificate: &[u8], alias: &str) {
+    writer.write_sequence(|fields| {
+        fields.next().write_oid(&ObjectIdentifier::from_slice(CERTIFICATE_BAG));
+        fields.next().write_tagged(Tag::context(0), |value| {
+            write_typed_value(value, X509_CERTIFICATE, certificate)
+        });
+        fields.next().write_set_of(|attributes| {
+            let any_usage = ObjectIdentifier::from_slice(ANY_EXTENDED_KEY_USAGE);
+            write_attribute(attributes.next(), FRIENDLY_NAME, |it| it.write_bmp_string(alias));
+            write_attribute(attributes.next(), TRUSTED_KEY_USAGE, |it| it.write_oid(&any_usage));
+        });
+    });
+}
+
+fn write_mac_data(writer: DERWriter<'_>, digest: &[u8], salt: &[u8]) {
+    writer.write_sequence(|mac| {
+        mac.next().write_sequence(|info| {
+            info.next().write_sequence(|algorithm| {
+                algorithm.next().write_oid(&ObjectIdentifier::from_slice(SHA1));
+                algorithm.next().write_null();
+            });
+            info.next().write_bytes(digest);
+        });
+        mac.next().write_bytes(salt);
+        mac.next().write_i32(MAC_ITERATIONS);
+    });
+}
+
+fn write_typed_value(writer: DERWriter<'_>, oid: &[u64], value: &[u8]) {
+    writer.write_sequence(|fields| {
+        fields.next().write_oid(&ObjectIdentifier::from_slice(oid));
+        fields.next().write_tagged(Tag::context(0), |it| it.write_bytes(value));
+    });
+}
+
+fn write_attribute(writer: DERWriter<'_>, oid: &[u64], value: impl FnOnce(DERWriter<'_>)) {
+    writer.write_sequence(|fields| {
+        fields.next().write_oid(&ObjectIdentifier::from_slice(oid));
+        fields.next().write_set_of(|values| value(values.next()));
+    });
 }
 
 /// Reads all entries. Without a password the MAC is not verified, as in Java.

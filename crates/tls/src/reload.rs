@@ -325,6 +325,8 @@ fn check_compatible(settings: &TlsSettings, old: &Stores, new: &Stores) -> Resul
     }
 }
 
+/// Checks that each certificate of a reloaded key store keeps its distinguished name and all its subject alternative
+/// names, unless the settings allow them to change.
 fn check_same_identity(
     settings: &TlsSettings,
     old: &Identity,
@@ -353,15 +355,18 @@ fn check_same_identity(
             ));
         }
 
-        let names = alternative_names(after).zip(alternative_names(before));
-        if !settings.allow_san_changes && !names.is_some_and(|(new, old)| new.is_superset(&old)) {
-            let [old, new] = [before, after].map(|leaf| {
-                let facts = leaf.to_der().ok().and_then(|der| parse_certificate_info(&der));
-                facts.map(|it| it.hosts.join(", ")).unwrap_or_default()
+        let keeps_alternative_names = match (alternative_names(after), alternative_names(before)) {
+            (Some(new_names), Some(old_names)) => new_names.is_superset(&old_names),
+            _ => false,
+        };
+        if !settings.allow_san_changes && !keeps_alternative_names {
+            let [old_hosts, new_hosts] = [before, after].map(|leaf| {
+                let info = leaf.to_der().ok().and_then(|der| parse_certificate_info(&der));
+                info.map(|info| info.hosts.join(", ")).unwrap_or_default()
             });
             return reject(format!(
-                "it lacks subject alternative names that the certificate in use has (hosts [{new}] instead of \
-                 [{old}]), and ssl.allow.san.changes is false"
+                "it lacks subject alternative names that the certificate in use has (hosts [{new_hosts}] instead \
+                 of [{old_hosts}]), and ssl.allow.san.changes is false"
             ));
         }
     }

@@ -72,6 +72,7 @@ impl RevocationChecker {
         if is_listed { Err(revoked_error(certificate)) } else { Ok(()) }
     }
 
+    /// Accepts a certificate only if some valid CRL covers it, and no CRL that its issuer signed lists it.
     fn check(
         &self,
         certificate: &X509,

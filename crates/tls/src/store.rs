@@ -123,10 +123,12 @@ fn load_identity(settings: &TlsSettings) -> Result<Option<Identity>, TlsError> {
     let mut entries = entries.map_err(|error| error.with_location(&place))?;
     entries.sort_by(|a, b| a.alias.cmp(&b.alias));
 
-    let keys = entries.iter().filter_map(|entry| Some((entry, entry.key.as_ref()?)));
-    let keys: Vec<_> = keys
-        .map(|(entry, key)| certified_key(&entry.chain, key, &place))
-        .collect::<Result<_, _>>()?;
+    let mut keys = Vec::new();
+    for entry in &entries {
+        if let Some(key) = &entry.key {
+            keys.push(certified_key(&entry.chain, key, &place)?);
+        }
+    }
     if keys.is_empty() {
         return Err(TlsError::NoPrivateKey { place });
     }

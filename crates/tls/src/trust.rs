@@ -96,10 +96,11 @@ impl TrustManager {
         let intermediates = intermediates.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
         let (path, trusted) = self.build_path(&leaf, &intermediates, now)?;
         check_usage(&leaf, role).map_err(|reason| rejected_certificate_error(&leaf, reason))?;
+
+        // `check_path` skips the anchor, so an anchor that is an intermediate CA is checked separately.
         if !is_self_issued(trusted) {
             self.check_not_revoked(trusted)?;
         }
-
         self.revocation.check_path(&path, now)?;
         Ok(leaf)
     }
@@ -137,34 +138,46 @@ impl TrustManager {
         };
 
         let mut paths = Vec::new();
-        let mut error = CertificateError::UnknownIssuer;
+        let mut last_error = CertificateError::UnknownIssuer;
         for (trusted, lazy_anchor) in
             self.trusted.iter().filter(|(trusted, _)| is_candidate(trusted))
         {
             let Some(anchor) = lazy_anchor.get_or_init(|| build_anchor(trusted)) else { continue };
-            let has_same_subject = is_signed_by_same_subject_anchor(leaf, anchor);
-            let outcome = validate_path(
-                leaf,
-                intermediates,
-                if has_same_subject { leaf } else { anchor },
-                |parameters| {
-                    parameters.set_time(now.as_secs().try_into().unwrap_or_default());
-                    parameters.set_auth_level(SECURITY_LEVEL);
-                    parameters.set_flags(X509VerifyFlags::POLICY_CHECK)
-                },
-            );
-            match outcome.map_err(|error| rejected_certificate_error(leaf, &error.to_string()))? {
-                Ok(_) if has_same_subject => {
-                    paths.push((vec![leaf.clone(), anchor.clone()], trusted))
-                }
+
+            // A failure of OpenSSL itself ends the search, whereas an invalid path only rules out this anchor.
+            let validation = validate_path_to_anchor(leaf, intermediates, anchor, now)
+                .map_err(|error| rejected_certificate_error(leaf, &error.to_string()))?;
+            match validation {
                 Ok(path) => paths.push((path, trusted)),
                 Err((result, _)) if NO_ISSUER_ERRORS.contains(&result.as_raw()) => {}
-                Err((result, offending)) => error = to_certificate_error(result, &offending, now),
+                Err((result, offending)) => {
+                    last_error = to_certificate_error(result, &offending, now)
+                }
             }
         }
 
-        paths.into_iter().min_by_key(|(path, _)| path.len()).ok_or(error)
+        paths.into_iter().min_by_key(|(path, _)| path.len()).ok_or(last_error)
     }
+}
+
+fn validate_path_to_anchor(
+    leaf: &X509,
+    intermediates: &[X509],
+    anchor: &X509,
+    now: UnixTime,
+) -> Result<PathValidationResult, ErrorStack> {
+    let configure = |parameters: &mut X509VerifyParam| {
+        parameters.set_time(now.as_secs().try_into().unwrap_or_default());
+        parameters.set_auth_level(SECURITY_LEVEL);
+        parameters.set_flags(X509VerifyFlags::POLICY_CHECK)
+    };
+
+    if is_signed_by_same_subject_anchor(leaf, anchor) {
+        // OpenSSL builds no path in this case, so it validates the leaf as its own anchor.
+        let validation = validate_path(leaf, intermediates, leaf, configure)?;
+        return Ok(validation.map(|_| vec![leaf.clone(), anchor.clone()]));
+    }
+    validate_path(leaf, intermediates, anchor, configure)
 }
 
 fn is_self_issued(certificate: &X509Ref) -> bool {

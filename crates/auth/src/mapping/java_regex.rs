@@ -186,16 +186,15 @@ impl Replacement {
                                 .into(),
                         );
                     };
-                    if first > groups && unknown_groups_are_literal && groups > 0 {
-                        parts.push(ReplacementPart::Literal('$'));
-                        continue;
-                    }
-                    if first > groups {
+                    if first <= groups {
+                        chars.next();
+                        ReplacementPart::Group(extend_group_number(first, &mut chars, groups))
+                    } else if unknown_groups_are_literal && groups > 0 {
+                        // The digit is not consumed, so it becomes the next literal.
+                        ReplacementPart::Literal('$')
+                    } else {
                         return Err(format!("the pattern has no group {first}"));
                     }
-
-                    chars.next();
-                    ReplacementPart::Group(extend_group_number(first, &mut chars, groups))
                 }
                 ('$', None) => return Err("the replacement ends with `$`".into()),
                 _ => ReplacementPart::Literal(ch),

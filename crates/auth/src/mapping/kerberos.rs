@@ -28,8 +28,16 @@ struct Format {
     /// The format split into pairs: literal text, then the `$N` that follows it, if any (`$0` is the realm).
     parts: Vec<(String, Option<usize>)>,
     filter: Option<Pattern>,
-    substitution: Option<(Pattern, Replacement, bool)>,
+    substitution: Option<Substitution>,
     case: Case,
+}
+
+/// The `s/pattern/replacement/g` part of a rule.
+#[derive(Clone, Debug)]
+struct Substitution {
+    pattern: Pattern,
+    replacement: Replacement,
+    is_global: bool,
 }
 
 impl KerberosRules {
@@ -89,7 +97,7 @@ impl Rule {
             (Some(pattern), Some(replacement)) => {
                 let pattern = Pattern::new(pattern)?;
                 let replacement = Replacement::new(replacement, &pattern, false)?;
-                Some((pattern, replacement, global.is_some()))
+                Some(Substitution { pattern, replacement, is_global: global.is_some() })
             }
             _ => None,
         };
@@ -103,7 +111,8 @@ impl Rule {
         }))
     }
 
-    /// Applies the rule to a name's realm and components. Returns `None` if it does not match.
+    /// Applies the rule to a name. `parts` is its realm followed by its components, so `$N` is `parts[N]`. Returns
+    /// `None` if the rule does not match.
     fn apply(&self, parts: &[&str]) -> Result<Option<(String, Case)>, BacktrackLimitExceeded> {
         let format = match self {
             Self::Default(realm) => {
@@ -120,20 +129,28 @@ impl Rule {
         }
 
         let mut name = String::new();
-        for (text, part) in &format.parts {
-            name.push_str(text);
-            name.push_str(part.and_then(|part| parts.get(part)).copied().unwrap_or_default());
+        for (literal, part_index) in &format.parts {
+            name.push_str(literal);
+            if let Some(part) = part_index.and_then(|index| parts.get(index)) {
+                name.push_str(part);
+            }
         }
 
-        let is_match =
-            format.filter.as_ref().map_or(Ok(true), |filter| filter.is_full_match(&name))?;
+        let is_match = match &format.filter {
+            Some(filter) => filter.is_full_match(&name)?,
+            None => true,
+        };
         if name.len() > NAME_MAX || !is_match {
             return Ok(None);
         }
 
         let name = match &format.substitution {
-            Some((pattern, replacement, true)) => pattern.replace_all(&name, replacement)?,
-            Some((pattern, replacement, false)) => pattern.replace_first(&name, replacement)?,
+            Some(Substitution { pattern, replacement, is_global: true }) => {
+                pattern.replace_all(&name, replacement)?
+            }
+            Some(Substitution { pattern, replacement, is_global: false }) => {
+                pattern.replace_first(&name, replacement)?
+            }
             None => name,
         };
         Ok(Some((name, format.case)))

@@ -150,31 +150,23 @@ impl Key {
     const ALGORITHMS: [&str; 10] =
         ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA"];
 
+    /// Parses a JWK. Returns `None` if it is malformed, of an unsupported type, or not for signatures.
     fn parse(key: &Value) -> Option<Self> {
         let text = |name: &str| key.get(name).and_then(Value::as_str);
-        let bytes = |name: &str| BASE64.decode(text(name)?).ok();
         if text("use").is_some_and(|purpose| purpose != "sig") {
             return None;
         }
 
-        // Some providers add a sign byte to a number, or omit its leading zeros. Kafka accepts both.
-        let number = |name: &str| -> Option<Vec<u8>> {
-            Some(bytes(name)?.into_iter().skip_while(|&byte| byte == 0).collect())
-        };
-        let coordinate = |name: &str, len: usize| {
-            let number = number(name)?;
-            Some([vec![0; len.checked_sub(number.len())?], number].concat())
-        };
-        let point = |len| Some([vec![4], coordinate("x", len)?, coordinate("y", len)?].concat());
-        let octets = |len: usize| bytes("x").filter(|key| key.len() == len);
-
         let material = match (text("kty")?, text("crv")) {
-            ("RSA", _) => KeyMaterial::Rsa { modulus: number("n")?, exponent: number("e")? },
-            ("EC", Some("P-256")) => KeyMaterial::P256(point(32)?),
-            ("EC", Some("P-384")) => KeyMaterial::P384(point(48)?),
-            ("EC", Some("P-521")) => KeyMaterial::P521(point(66)?),
-            ("OKP", Some("Ed25519")) => KeyMaterial::Ed25519(octets(32)?),
-            ("OKP", Some("Ed448")) => KeyMaterial::Ed448(octets(57)?),
+            ("RSA", _) => KeyMaterial::Rsa {
+                modulus: decode_number(key, "n")?,
+                exponent: decode_number(key, "e")?,
+            },
+            ("EC", Some("P-256")) => KeyMaterial::P256(decode_ec_point(key, 32)?),
+            ("EC", Some("P-384")) => KeyMaterial::P384(decode_ec_point(key, 48)?),
+            ("EC", Some("P-521")) => KeyMaterial::P521(decode_ec_point(key, 66)?),
+            ("OKP", Some("Ed25519")) => KeyMaterial::Ed25519(decode_edwards_key(key, 32)?),
+            ("OKP", Some("Ed448")) => KeyMaterial::Ed448(decode_edwards_key(key, 57)?),
             _ => return None,
         };
         Some(Self {
@@ -237,4 +229,32 @@ fn rsa_parameters(algorithm: &str) -> Option<&'static RsaParameters> {
         "PS512" => &RSA_PSS_2048_8192_SHA512,
         _ => return None,
     })
+}
+
+/// Returns an elliptic curve key as an uncompressed point (SEC 1), whose coordinates have `coordinate_len` bytes each.
+fn decode_ec_point(key: &Value, coordinate_len: usize) -> Option<Vec<u8>> {
+    const UNCOMPRESSED_POINT: u8 = 4;
+
+    let mut point = vec![UNCOMPRESSED_POINT];
+    for name in ["x", "y"] {
+        let coordinate = decode_number(key, name)?;
+        let padding = coordinate_len.checked_sub(coordinate.len())?;
+        point.extend(std::iter::repeat_n(0, padding));
+        point.extend(coordinate);
+    }
+    Some(point)
+}
+
+fn decode_edwards_key(key: &Value, key_len: usize) -> Option<Vec<u8>> {
+    decode_member(key, "x").filter(|bytes| bytes.len() == key_len)
+}
+
+/// Returns a number without leading zeros. Some providers add a sign byte to a number, or omit its leading zeros. Kafka
+/// accepts both.
+fn decode_number(key: &Value, name: &str) -> Option<Vec<u8>> {
+    Some(decode_member(key, name)?.into_iter().skip_while(|&byte| byte == 0).collect())
+}
+
+fn decode_member(key: &Value, name: &str) -> Option<Vec<u8>> {
+    BASE64.decode(key.get(name)?.as_str()?).ok()
 }

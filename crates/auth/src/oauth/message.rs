@@ -90,10 +90,7 @@ impl OAuthMessage {
         let (header, pairs) = text
             .split_once(SEPARATOR)
             .ok_or(OAuthError::Message("no separator after the header"))?;
-        let acts_as = header
-            .strip_prefix("n,")
-            .and_then(|rest| rest.strip_suffix(','))
-            .and_then(|name| if name.is_empty() { Some("") } else { name.strip_prefix("a=") })
+        let acts_as = parse_authorization_id(header)
             .ok_or(OAuthError::Message("it must start with `n,,`"))?;
 
         // One separator ends the last pair and another ends the message.
@@ -113,12 +110,7 @@ impl OAuthMessage {
 
         let authentication = extensions.remove("auth").map(Secret::from);
         let authentication = authentication.ok_or(OAuthError::Message("the token is missing"))?;
-        let token = authentication
-            .expose()
-            .split_once(' ')
-            .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
-            .map(|(_, token)| token.trim_start_matches(' '))
-            .filter(|token| is_valid_token(token))
+        let token = parse_bearer_token(authentication.expose())
             .ok_or(OAuthError::Message("`auth` must be `Bearer` followed by a token"))?;
 
         Ok(Self { acts_as: acts_as.to_owned(), token: token.into(), extensions })
@@ -133,6 +125,18 @@ impl OAuthMessage {
         let is_same = self.acts_as.is_empty() || self.acts_as == token.user;
         if is_same { Ok(()) } else { Err(OAuthError::OtherUser) }
     }
+}
+
+/// Parses the header `n,,` or `n,a=name,`. The authorization id is empty if the header has none.
+fn parse_authorization_id(header: &str) -> Option<&str> {
+    let field = header.strip_prefix("n,")?.strip_suffix(',')?;
+    if field.is_empty() { Some("") } else { field.strip_prefix("a=") }
+}
+
+fn parse_bearer_token(authentication: &str) -> Option<&str> {
+    let (scheme, token) = authentication.split_once(' ')?;
+    let token = token.trim_start_matches(' ');
+    (scheme.eq_ignore_ascii_case("bearer") && is_valid_token(token)).then_some(token)
 }
 
 #[cfg(test)]

@@ -86,7 +86,8 @@ impl SignedTokens {
         let audiences = claims.strings("aud")?;
         let audience_matches =
             audiences.iter().any(|audience| self.audiences.iter().any(|a| a == audience));
-        if !audience_matches && (claims.get("aud").is_some() || !self.audiences.is_empty()) {
+        let needs_audience = claims.get("aud").is_some() || !self.audiences.is_empty();
+        if needs_audience && !audience_matches {
             return Err(OAuthError::invalid_token(format!(
                 "the audience is {audiences:?}, but `sasl.oauthbearer.expected.audience` is {:?}",
                 self.audiences
@@ -102,24 +103,30 @@ impl SignedTokens {
         }
 
         let user = claims.required_string(&self.user_claim)?.trim().to_owned();
+        let scope = self.parse_scope(claims)?;
+        Ok(OAuthToken { user, scope, expires, issued: Some(issued) })
+    }
 
+    /// As in Kafka, a string claim is one scope value, even with spaces. Blank or duplicate values are rejected.
+    fn parse_scope(&self, claims: &Claims) -> Result<BTreeSet<String>, OAuthError> {
         let mut scope = BTreeSet::new();
-        // As in Kafka, a string claim is one scope value, even with spaces. Blank or duplicate values are rejected.
-        let parts = if claims.get(&self.scope_claim).is_some_and(|v| v.is_string() || v.is_array())
-        {
-            claims.strings(&self.scope_claim)?
-        } else {
-            Vec::new()
-        };
-        for part in parts {
-            if part.trim().is_empty() || !scope.insert(part.trim().to_owned()) {
+        let has_scope = claims
+            .get(&self.scope_claim)
+            .is_some_and(|claim| claim.is_string() || claim.is_array());
+        if !has_scope {
+            return Ok(scope);
+        }
+
+        for value in claims.strings(&self.scope_claim)? {
+            let value = value.trim();
+            let is_new = scope.insert(value.to_owned());
+            if value.is_empty() || !is_new {
                 return Err(OAuthError::invalid_token(
                     "the scope contains a blank or duplicate value",
                 ));
             }
         }
-
-        Ok(OAuthToken { user, scope, expires, issued: Some(issued) })
+        Ok(scope)
     }
 
     /// Validates the time claims and returns the expiration and issue times, which are both required.

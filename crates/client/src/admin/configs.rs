@@ -217,6 +217,12 @@ pub struct ConfigAlteration {
     pub value: Option<String>,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ConfigAccess {
+    Describe,
+    Alter,
+}
+
 impl Admin {
     /// Describes the configs of a resource, or only those in `keys`.
     ///
@@ -239,8 +245,12 @@ impl Admin {
             include_documentation: documentation,
         };
 
-        let attempt =
-            || async { self.connection_for_resource(resource, false).await?.send(&request).await };
+        let attempt = || async {
+            self.connection_for_resource(resource, ConfigAccess::Describe)
+                .await?
+                .send(&request)
+                .await
+        };
         let code = |response: &DescribeConfigsResponse| {
             pick_error(response.results.iter().map(|result| result.error_code))
         };
@@ -287,8 +297,9 @@ impl Admin {
             validate_only,
         };
 
-        let attempt =
-            || async { self.connection_for_resource(resource, true).await?.send(&request).await };
+        let attempt = || async {
+            self.connection_for_resource(resource, ConfigAccess::Alter).await?.send(&request).await
+        };
         let code = |response: &IncrementalAlterConfigsResponse| {
             pick_error(response.responses.iter().map(|result| result.error_code))
         };
@@ -334,31 +345,29 @@ impl Admin {
     async fn connection_for_resource(
         &self,
         resource: &ConfigResource,
-        is_alter: bool,
+        access: ConfigAccess,
     ) -> Result<Connection, ClientError> {
         let uses_controllers = self.client.options().controllers;
         let targets_node = match resource.kind {
-            ResourceType::Broker if is_alter && uses_controllers => false,
+            ResourceType::Broker if access == ConfigAccess::Alter && uses_controllers => false,
             ResourceType::Broker => !resource.name.is_empty(),
             ResourceType::BrokerLogger => true,
             _ => false,
         };
 
-        let active =
+        // Describing the controllers also caches their addresses, which a request to one of them needs.
+        let active_controller =
             if uses_controllers { self.describe_controllers().await?.controller } else { None };
-        let id = if targets_node {
-            let id = resource.name.parse().ok().map(NodeId);
-            Some(id.ok_or_else(|| {
-                ClientError::Invalid(format!(
-                    "invalid broker id {:?}: expected a number",
-                    resource.name
-                ))
-            })?)
-        } else {
-            active
-        };
 
-        match id {
+        if targets_node {
+            let Ok(id) = resource.name.parse() else {
+                let reason = format!("invalid broker id {:?}: expected a number", resource.name);
+                return Err(ClientError::Invalid(reason));
+            };
+            return self.client.connect_to_broker(NodeId(id)).await;
+        }
+
+        match active_controller {
             Some(id) => self.client.connect_to_broker(id).await,
             None => self.client.connect_to_any_broker().await,
         }

@@ -20,6 +20,7 @@ use crate::connect::ConnectionMode;
 use crate::connection::Connection;
 use crate::error::{BrokerError, ClientError};
 use crate::permission::{GROUP_TOPICS, Requires as _, Resource};
+use crate::retry::MissingTopic;
 
 /// An entry in the list of groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -106,7 +107,7 @@ impl Admin {
         let brokers = self.client.metadata(Some(&[]), false).await?.brokers;
 
         let mut groups = Vec::<GroupListing>::new();
-        let mut index_by_id = HashMap::new();
+        let mut index_by_id = HashMap::<String, usize>::new();
         for broker in brokers {
             let request = ListGroupsRequest::default();
             let attempt =
@@ -126,10 +127,13 @@ impl Admin {
                     kind: group.group_type.as_str().to_owned(),
                 };
                 // If the coordinator changes during the listing, two brokers list the group; the later result wins.
-                let index = *index_by_id.entry(listing.id.clone()).or_insert(groups.len());
-                match groups.get_mut(index) {
-                    Some(existing) => *existing = listing,
-                    None => groups.push(listing),
+                if let Some(earlier) =
+                    index_by_id.get(&listing.id).and_then(|&index| groups.get_mut(index))
+                {
+                    *earlier = listing;
+                } else {
+                    index_by_id.insert(listing.id.clone(), groups.len());
+                    groups.push(listing);
                 }
             }
         }
@@ -175,7 +179,7 @@ impl Admin {
             })
         };
 
-        self.client.retry(&format!("describing group {id}"), true, attempt).await
+        self.client.retry(&format!("describing group {id}"), MissingTopic::Retry, attempt).await
     }
 
     /// Fetches the committed offsets of a group, by topic and partition.
@@ -210,7 +214,9 @@ impl Admin {
             committed_offsets(&response, id)
         };
 
-        self.client.retry(&format!("fetching the offsets of group {id}"), true, attempt).await
+        self.client
+            .retry(&format!("fetching the offsets of group {id}"), MissingTopic::Retry, attempt)
+            .await
     }
 
     /// Commits offsets for an empty group; its next members start from them.
@@ -368,6 +374,7 @@ fn build_offset_fetch_request(
     version: i16,
 ) -> OffsetFetchRequest {
     let mut request = OffsetFetchRequest {
+        // The field exists since version 7 (KIP-447).
         require_stable: assigned.is_some() && version >= 7,
         ..Default::default()
     };
@@ -426,6 +433,7 @@ fn consumer_group_from_wire(
         consumer: Some(ConsumerMember {
             epoch: member.member_epoch,
             target: partitions(&member.target_assignment),
+            // The member type is -1 if unknown, 0 for the classic protocol and 1 for the consumer protocol.
             upgraded: (member.member_type >= 0).then_some(member.member_type == 1),
         }),
     };
@@ -480,46 +488,59 @@ fn committed_offsets(
         .requires(Operation::Describe, Resource::Group(id))?;
 
     let mut offsets = BTreeMap::new();
-    let mut insert =
-        |topic: &Str, index: i32, offset: i64, epoch: i32, raw_metadata: Option<&Str>| {
-            if let (Some(index), Some(offset)) =
-                (PartitionIndex::from_wire(index), Offset::from_wire(offset))
-            {
-                let leader_epoch = LeaderEpoch::from_wire(epoch);
-                let metadata = raw_metadata
-                    .map(|raw_metadata| raw_metadata.as_str().to_owned())
-                    .unwrap_or_default();
-                let value = GroupOffset { offset, leader_epoch, metadata };
-                offsets.insert((topic.as_str().to_owned(), index), value);
-            }
-        };
-
     for group in &response.groups {
         BrokerError::check(group.error_code, None, what)
             .requires(Operation::Describe, Resource::Group(id))?;
         for topic in &group.topics {
-            for p in &topic.partitions {
-                BrokerError::check(p.error_code, None, what)
+            for partition in &topic.partitions {
+                BrokerError::check(partition.error_code, None, what)
                     .requires(Operation::Describe, Resource::Topic(&topic.name))?;
-                let offset = p.committed_offset;
-                let epoch = p.committed_leader_epoch;
-                insert(&topic.name, p.partition_index, offset, epoch, p.metadata.as_ref());
+                let committed = group_offset_from_wire(
+                    partition.committed_offset,
+                    partition.committed_leader_epoch,
+                    partition.metadata.as_deref(),
+                );
+                if let Some(index) = PartitionIndex::from_wire(partition.partition_index)
+                    && let Some(committed) = committed
+                {
+                    offsets.insert((topic.name.as_str().to_owned(), index), committed);
+                }
             }
         }
     }
 
     for topic in &response.topics {
-        for p in &topic.partitions {
-            BrokerError::check(p.error_code, None, what)
+        for partition in &topic.partitions {
+            BrokerError::check(partition.error_code, None, what)
                 .requires(Operation::Describe, Resource::Group(id))
                 .requires(Operation::Describe, Resource::Topic(&topic.name))?;
-            let offset = p.committed_offset;
-            let epoch = p.committed_leader_epoch;
-            insert(&topic.name, p.partition_index, offset, epoch, p.metadata.as_ref());
+            let committed = group_offset_from_wire(
+                partition.committed_offset,
+                partition.committed_leader_epoch,
+                partition.metadata.as_deref(),
+            );
+            if let Some(index) = PartitionIndex::from_wire(partition.partition_index)
+                && let Some(committed) = committed
+            {
+                offsets.insert((topic.name.as_str().to_owned(), index), committed);
+            }
         }
     }
 
     Ok(offsets)
+}
+
+/// Returns `None` if the group has committed no offset for the partition.
+fn group_offset_from_wire(
+    offset: i64,
+    leader_epoch: i32,
+    metadata: Option<&str>,
+) -> Option<GroupOffset> {
+    Some(GroupOffset {
+        offset: Offset::from_wire(offset)?,
+        leader_epoch: LeaderEpoch::from_wire(leader_epoch),
+        metadata: metadata.unwrap_or_default().to_owned(),
+    })
 }
 
 /// Highest versions of OffsetCommit and OffsetFetch that use topic names instead of ids.

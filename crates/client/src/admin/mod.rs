@@ -82,24 +82,25 @@ impl Admin {
         let mut maybe_applied = false;
 
         loop {
-            match retrier.run(call()).await {
-                Ok(response) => {
-                    let checked = BrokerError::check(code(&response), None, || what.to_owned());
-                    let Some(rejection) =
-                        checked.err().filter(|rejection| is_transient(rejection.code))
-                    else {
-                        return Ok((response, maybe_applied));
-                    };
-
-                    maybe_applied |= rejection.code == ErrorCode::RequestTimedOut;
-                    if retrier.back_off(rejection.into()).await.is_err() {
-                        return Ok((response, maybe_applied));
-                    }
-                }
+            let response = match retrier.run(call()).await {
+                Ok(response) => response,
                 Err(error) => {
                     maybe_applied |= matches!(error, ClientError::Call(_));
                     retrier.back_off(error).await?;
+                    continue;
                 }
+            };
+
+            let rejection = match BrokerError::check(code(&response), None, || what.to_owned()) {
+                Err(rejection) if is_transient(rejection.code) => rejection,
+                // The caller reports a permanent error from the response.
+                Ok(()) | Err(_) => return Ok((response, maybe_applied)),
+            };
+
+            maybe_applied |= rejection.code == ErrorCode::RequestTimedOut;
+            let may_retry = retrier.back_off(rejection.into()).await.is_ok();
+            if !may_retry {
+                return Ok((response, maybe_applied));
             }
         }
     }
@@ -138,6 +139,22 @@ fn is_transient(code: ErrorCode) -> bool {
             | ErrorCode::OffsetNotAvailable
             | ErrorCode::ConcurrentTransactions
     )
+}
+
+/// Whether an item must be sent: it has no result yet, or only a transient error.
+fn is_pending<T>(result: Option<&Result<T, BrokerError>>) -> bool {
+    match result {
+        None => true,
+        Some(Ok(_)) => false,
+        Some(Err(rejection)) => is_transient(rejection.code),
+    }
+}
+
+fn first_transient_error<'a, T: 'a>(
+    results: impl Iterator<Item = &'a Result<T, BrokerError>>,
+) -> Option<BrokerError> {
+    let mut rejections = results.filter_map(|result| result.as_ref().err());
+    rejections.find(|rejection| is_transient(rejection.code)).cloned()
 }
 
 /// Picks one non-zero error code, preferring transient errors; 0 if there is none.

@@ -11,7 +11,7 @@ use ottla_protocol::{
 use ottla_types::{ErrorCode, NodeId, Offset, PartitionIndex, Timestamp};
 
 use super::topics::missing_from_response;
-use super::{Admin, is_transient};
+use super::{Admin, first_transient_error, is_pending, is_transient};
 use crate::error::{BrokerError, ClientError};
 use crate::permission::{Requires as _, Resource};
 use crate::retry::{Retrier, RetryPolicy};
@@ -163,12 +163,8 @@ impl Admin {
         let mut results = PartitionResults::new();
 
         loop {
-            let is_pending = |index: &PartitionIndex| match results.get(index) {
-                Some(Err(rejection)) => is_transient(rejection.code),
-                Some(Ok(_)) => false,
-                None => true,
-            };
-            let remaining: Vec<_> = partitions.iter().copied().filter(is_pending).collect();
+            let remaining: Vec<_> =
+                partitions.iter().copied().filter(|index| is_pending(results.get(index))).collect();
 
             let round = async {
                 let (by_leader, leaderless) = self.group_by_leader(topic, &remaining).await?;
@@ -193,13 +189,14 @@ impl Admin {
                 }
             }
 
+            // The error of a partition may be due to stale metadata.
             if results.values().any(Result::is_err) {
                 self.client.forget_topic(topic);
             }
 
-            let mut rejections = results.values().filter_map(|entry| entry.as_ref().err());
-            let transient = rejections.find(|rejection| is_transient(rejection.code)).cloned();
-            let Some(transient) = transient else { return Ok(results) };
+            let Some(transient) = first_transient_error(results.values()) else {
+                return Ok(results);
+            };
 
             // When no more retries are allowed, the transient errors are the results of their partitions.
             if retrier.back_off(transient.into()).await.is_err() {

@@ -272,7 +272,9 @@ impl Admin {
 
         let attempt =
             || async { self.client.connect_to_broker(broker).await?.send(&request).await };
-        let (response, _) = self.retry_idempotent("moving replicas", attempt, |_| 0).await?;
+        // The response has no top-level error, and the error of a replica is not retried.
+        let no_error = |_: &_| 0;
+        let (response, _) = self.retry_idempotent("moving replicas", attempt, no_error).await?;
 
         let errors: PartitionErrors<'_> = response
             .results

@@ -27,6 +27,7 @@ use crate::connect::ConnectionMode;
 use crate::error::{BrokerError, ClientError};
 use crate::group::new_member_id;
 use crate::permission::{GROUP_TOPICS, Requires as _, Resource};
+use crate::retry::MissingTopic;
 use crate::share::Acknowledgement;
 
 /// A share group's progress in a partition.
@@ -108,7 +109,7 @@ impl Admin {
             }))
         };
 
-        self.client.retry(&format!("describing group {id}"), true, attempt).await
+        self.client.retry(&format!("describing group {id}"), MissingTopic::Retry, attempt).await
     }
 
     /// Returns a share group's offsets in the partitions that it has started to consume.
@@ -153,7 +154,7 @@ impl Admin {
             Ok(offsets)
         };
 
-        self.client.retry(&what(), true, attempt).await
+        self.client.retry(&what(), MissingTopic::Retry, attempt).await
     }
 
     /// Returns the in-flight records of the given partitions, omitting partitions without any. Only Ottla brokers
@@ -195,10 +196,11 @@ impl Admin {
             for partition in response.responses.into_iter().flat_map(|topic| topic.partitions) {
                 BrokerError::check(partition.error_code, partition.error_message.as_deref(), what)
                     .requires(Operation::Read, Resource::Topic(topic))?;
-                by_partition.extend(
-                    PartitionIndex::from_wire(partition.partition_index)
-                        .zip(in_flight_from_wire(&partition)),
-                );
+                if let Some(index) = PartitionIndex::from_wire(partition.partition_index)
+                    && let Some(in_flight) = in_flight_from_wire(&partition)
+                {
+                    by_partition.insert(index, in_flight);
+                }
             }
         }
 
@@ -277,14 +279,15 @@ impl Admin {
             let response = self.client.connect_to_coordinator(id).await?.send(&request).await?;
             BrokerError::check(response.error_code, response.error_message.as_deref(), what)
                 .requires(Operation::Read, Resource::Group(id))?;
-            let mut all = response.responses.iter().flat_map(|topic| &topic.partitions);
-            Ok(all.try_for_each(|it| {
-                BrokerError::check(it.error_code, it.error_message.as_deref(), what)
-                    .requires(Operation::Read, GROUP_TOPICS)
-            })?)
+
+            for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {
+                BrokerError::check(partition.error_code, partition.error_message.as_deref(), what)
+                    .requires(Operation::Read, GROUP_TOPICS)?;
+            }
+            Ok(())
         };
 
-        self.client.retry(&what(), true, attempt).await
+        self.client.retry(&what(), MissingTopic::Retry, attempt).await
     }
 
     /// Deletes an empty share group's state for a topic.
@@ -308,7 +311,7 @@ impl Admin {
                     .requires(Operation::Read, Resource::Topic(topic))
             })?)
         };
-        self.client.retry(&what(), true, attempt).await
+        self.client.retry(&what(), MissingTopic::Retry, attempt).await
     }
 }
 

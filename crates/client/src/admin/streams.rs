@@ -15,6 +15,7 @@ use crate::client::CoordinatorType;
 use crate::connect::ConnectionMode;
 use crate::error::{BrokerError, ClientError};
 use crate::permission::{GROUP_TOPICS, Requires as _, Resource};
+use crate::retry::MissingTopic;
 
 /// A streams group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -106,15 +107,16 @@ impl Admin {
             Ok(Some(streams_group_from_wire(group, coordinator)))
         };
 
-        self.client.retry(&format!("describing group {id}"), true, attempt).await
+        self.client.retry(&format!("describing group {id}"), MissingTopic::Retry, attempt).await
     }
 }
 
 fn streams_group_from_wire(group: &wire::DescribedGroup, coordinator: Node) -> StreamsGroup {
     let subtopologies = subtopologies_from_wire(group);
 
+    // Each member is described twice: as in any group, and with the details of a streams group.
     let mut group_members = Vec::new();
-    let mut members = Vec::new();
+    let mut streams_members = Vec::new();
     for described in &group.members {
         let tasks = tasks_from_wire(&described.assignment);
         // The member consumes the input topics of its active tasks.
@@ -134,7 +136,7 @@ fn streams_group_from_wire(group: &wire::DescribedGroup, coordinator: Node) -> S
             assigned: assigned.collect(),
             consumer: None,
         });
-        members.push(StreamsMember {
+        streams_members.push(StreamsMember {
             epoch: described.member_epoch,
             topology_epoch: described.topology_epoch,
             process: described.process_id.to_string(),
@@ -152,7 +154,7 @@ fn streams_group_from_wire(group: &wire::DescribedGroup, coordinator: Node) -> S
         epochs: Some((group.group_epoch, group.assignment_epoch)),
         members: group_members,
     };
-    StreamsGroup { group, subtopologies, members }
+    StreamsGroup { group, subtopologies, members: streams_members }
 }
 
 fn subtopologies_from_wire(group: &wire::DescribedGroup) -> BTreeMap<String, Subtopology> {

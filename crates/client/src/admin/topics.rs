@@ -11,7 +11,7 @@ use ottla_protocol::{
 };
 use ottla_types::{ErrorCode, NodeId, Uuid};
 
-use super::{Admin, is_transient, pick_error};
+use super::{Admin, first_transient_error, is_pending, pick_error};
 use crate::error::{BrokerError, ClientError, via_controller};
 use crate::permission::{Requires as _, Resource};
 use crate::retry::{Retrier, RetryPolicy};
@@ -65,13 +65,8 @@ impl Admin {
         let mut maybe_applied = false;
 
         loop {
-            // Only topics with a transient error are retried.
-            let is_pending = |name: &str| match results.get(name) {
-                Some(Err(rejection)) => is_transient(rejection.code),
-                Some(Ok(_)) => false,
-                None => true,
-            };
-            let remaining: Vec<_> = topics.iter().filter(|topic| is_pending(&topic.name)).collect();
+            let remaining: Vec<_> =
+                topics.iter().filter(|topic| is_pending(results.get(&*topic.name))).collect();
             let request = CreateTopicsRequest {
                 topics: remaining.iter().map(|topic| to_creatable_topic(topic)).collect(),
                 timeout_ms: self.timeout_ms(),
@@ -81,25 +76,13 @@ impl Admin {
             let error = match retrier.run(self.client.send_to_any_broker(&request)).await {
                 Ok(response) => {
                     for topic in remaining {
-                        let mut result = creation_result(&response, &topic.name);
-                        let exists =
-                            matches!(&result, Err(rejection) if rejection.code == ALREADY_EXISTS);
-                        if exists
-                            && maybe_applied
-                            && missing_before.contains(&*topic.name)
-                            && let Some(created) = self.find_created_topic(topic).await
-                        {
-                            result = Ok(created);
-                        }
+                        let may_be_own = maybe_applied && missing_before.contains(&*topic.name);
+                        let result = self.resolve_creation(&response, topic, may_be_own).await;
                         results.insert(&topic.name, result);
                     }
 
-                    let mut rejections =
-                        results.values().filter_map(|result| result.as_ref().err());
-                    match rejections.find(|rejection| is_transient(rejection.code)).cloned() {
-                        Some(rejection) => rejection.into(),
-                        None => break,
-                    }
+                    let Some(rejection) = first_transient_error(results.values()) else { break };
+                    rejection.into()
                 }
                 Err(error) => error,
             };
@@ -107,11 +90,11 @@ impl Admin {
             // After a timeout or a lost response, the topics may have been created all the same.
             maybe_applied |= error.code() == Some(ErrorCode::RequestTimedOut)
                 || matches!(error, ClientError::Call(_));
-            if let Err(error) = retrier.back_off(error).await {
-                if results.is_empty() {
-                    return Err(error);
-                }
-                break;
+            match retrier.back_off(error).await {
+                Ok(()) => {}
+                Err(error) if results.is_empty() => return Err(error),
+                // No more retries are allowed, so the transient errors are the results of their topics.
+                Err(_) => break,
             }
         }
 
@@ -120,6 +103,21 @@ impl Admin {
             found.unwrap_or_else(|| Err(missing_from_response(format!("topic {}", topic.name))))
         };
         Ok(topics.iter().map(result_for).collect())
+    }
+
+    /// Returns a topic's result. `may_be_own` means that an earlier attempt of this call may have created the topic.
+    async fn resolve_creation(
+        &self,
+        response: &CreateTopicsResponse,
+        topic: &NewTopic,
+        may_be_own: bool,
+    ) -> Result<CreatedTopic, BrokerError> {
+        match creation_result(response, &topic.name) {
+            Err(rejection) if may_be_own && rejection.code == ALREADY_EXISTS => {
+                self.find_created_topic(topic).await.ok_or(rejection)
+            }
+            result => result,
+        }
     }
 
     /// Returns the names of the topics that do not exist yet. The set is empty when bootstrapping from controllers,
@@ -233,8 +231,6 @@ impl Admin {
         let what = || format!("topic {topic}");
         let found = response.results.first().ok_or_else(|| missing_from_response(what()))?;
         self.client.forget_topic(topic);
-        let checked = BrokerError::check(found.error_code, found.error_message.as_deref(), what)
-            .requires(Operation::Alter, Resource::Topic(topic));
 
         if maybe_applied && found.error_code == ErrorCode::InvalidPartitions.code() {
             // An earlier attempt whose response was lost may have added the partitions.
@@ -244,7 +240,9 @@ impl Admin {
             }
         }
 
-        Ok(checked?)
+        BrokerError::check(found.error_code, found.error_message.as_deref(), what)
+            .requires(Operation::Alter, Resource::Topic(topic))?;
+        Ok(())
     }
 }
 

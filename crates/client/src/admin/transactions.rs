@@ -18,6 +18,7 @@ use crate::client::CoordinatorType;
 use crate::connect::ConnectionMode;
 use crate::error::{BrokerError, ClientError};
 use crate::permission::{Requires as _, Resource};
+use crate::retry::MissingTopic;
 
 /// An entry in the list of transactional ids.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -184,7 +185,7 @@ impl Admin {
             })
         };
 
-        self.client.retry(&format!("describing {}", what()), true, attempt).await
+        self.client.retry(&format!("describing {}", what()), MissingTopic::Retry, attempt).await
     }
 
     /// Describes the producers with state in a partition.
@@ -245,7 +246,13 @@ impl Admin {
             Ok(producers.collect())
         };
 
-        self.client.retry(&format!("describing the producers of {partition}"), true, attempt).await
+        self.client
+            .retry(
+                &format!("describing the producers of {partition}"),
+                MissingTopic::Retry,
+                attempt,
+            )
+            .await
     }
 
     /// Aborts a producer's transaction in one partition, bypassing the coordinator. Use it only for hanging
@@ -308,6 +315,8 @@ impl Admin {
                 .requires(Operation::Write, Resource::TransactionalId(id))?)
         };
 
-        self.client.retry(&format!("fencing the producer of {id}"), true, attempt).await
+        self.client
+            .retry(&format!("fencing the producer of {id}"), MissingTopic::Retry, attempt)
+            .await
     }
 }

@@ -20,6 +20,7 @@ use crate::admin::duration_to_wire_ms;
 use crate::client::Client;
 use crate::error::{BrokerError, ClientError};
 use crate::permission::{Requires as _, Resource};
+use crate::retry::MissingTopic;
 
 /// The most headers in a record, which bounds its size in memory.
 const HEADERS_MAX: usize = 10_000;
@@ -58,26 +59,7 @@ impl Client {
         offset: Offset,
         options: &ConsumerOptions,
     ) -> Result<FetchedBatches, ClientError> {
-        let max_bytes = i32::try_from(options.partition_max_bytes).unwrap_or(i32::MAX);
-        let partitions = vec![FetchPartition {
-            partition: partition.to_wire(),
-            fetch_offset: offset.to_wire(),
-            partition_max_bytes: max_bytes,
-            ..Default::default()
-        }];
-        let request = FetchRequest {
-            max_wait_ms: duration_to_wire_ms(options.max_wait),
-            min_bytes: 1,
-            max_bytes,
-            isolation_level: i8::from(options.read_committed),
-            topics: vec![FetchTopic {
-                topic: Str::from(topic),
-                partitions: partitions.into(),
-                ..Default::default()
-            }]
-            .into(),
-            ..FetchRequest::default()
-        };
+        let request = build_request(topic, partition, offset, options);
 
         let what = || format!("records of {topic}-{partition}");
         let timeout = self.options().connection.request_timeout + options.max_wait;
@@ -111,6 +93,7 @@ impl Client {
             })
         };
 
+        // The leader may have changed, so make the next attempt fetch the metadata again.
         let attempt = || async {
             fetch_once().await.inspect_err(|error: &ClientError| {
                 if error.is_retriable() {
@@ -118,7 +101,7 @@ impl Client {
                 }
             })
         };
-        self.retry(&format!("fetching {}", what()), false, attempt).await
+        self.retry(&format!("fetching {}", what()), MissingTopic::Fail, attempt).await
     }
 }
 
@@ -219,5 +202,34 @@ fn invalid_records(
     ClientError::Records {
         what: format!("records of {topic}-{partition}"),
         reason: error.to_string(),
+    }
+}
+
+fn build_request(
+    topic: &str,
+    partition: PartitionIndex,
+    offset: Offset,
+    options: &ConsumerOptions,
+) -> FetchRequest {
+    let max_bytes = i32::try_from(options.partition_max_bytes).unwrap_or(i32::MAX);
+    let partitions = vec![FetchPartition {
+        partition: partition.to_wire(),
+        fetch_offset: offset.to_wire(),
+        partition_max_bytes: max_bytes,
+        ..Default::default()
+    }];
+
+    FetchRequest {
+        max_wait_ms: duration_to_wire_ms(options.max_wait),
+        min_bytes: 1,
+        max_bytes,
+        isolation_level: i8::from(options.read_committed),
+        topics: vec![FetchTopic {
+            topic: Str::from(topic),
+            partitions: partitions.into(),
+            ..Default::default()
+        }]
+        .into(),
+        ..FetchRequest::default()
     }
 }

@@ -31,14 +31,19 @@ pub(super) struct FetchSession {
 }
 
 impl FetchSession {
+    /// Builds the next request of the session, and records `offsets` as requested.
     pub(super) fn build_request(
         &mut self,
         offsets: FetchOffsets,
         options: &ConsumerOptions,
     ) -> FetchRequest {
-        let is_full = std::mem::take(&mut self.is_stale) || self.id == 0;
+        let has_session = self.id != 0;
+        let is_full = self.is_stale || !has_session;
+        self.is_stale = false;
+
         let previous = std::mem::replace(&mut self.requested, offsets);
         // A full fetch has epoch 0, which makes the broker replace the previous session with a new one.
+        // An incremental one wraps around to 1.
         self.epoch = if is_full { 0 } else { self.epoch.checked_add(1).unwrap_or(1) };
 
         let mut request = FetchRequest {
@@ -55,9 +60,9 @@ impl FetchSession {
         let mut changed: Vec<_> = self
             .requested
             .iter()
-            .filter(|(key, next)| is_full || previous.get(key) != Some(next))
+            .filter(|(key, position)| is_full || previous.get(key) != Some(position))
             .collect();
-        if self.id == 0 {
+        if !has_session {
             // Without a session the broker fills the response in request order, so rotate the partitions for fairness.
             let rotation = self.full_fetches.checked_rem(changed.len()).unwrap_or_default();
             changed.rotate_left(rotation);
@@ -81,22 +86,22 @@ impl FetchSession {
             });
         }
 
-        if is_full {
-            return request;
+        if !is_full {
+            self.add_forgotten_partitions(&previous, &mut request);
         }
+        request
+    }
 
+    /// Removes the partitions that are no longer requested from the broker's session.
+    fn add_forgotten_partitions(&self, previous: &FetchOffsets, request: &mut FetchRequest) {
         let removed = previous.keys().filter(|key| !self.requested.contains_key(key));
         for (topic, index) in removed {
-            let topic = Str::from(&**topic);
-            let partitions = vec![index.to_wire()];
             request.forgotten_topics_data.push(ForgottenTopic {
-                topic,
-                partitions,
+                topic: Str::from(&**topic),
+                partitions: vec![index.to_wire()],
                 ..Default::default()
             });
         }
-
-        request
     }
 
     pub(super) fn set_id(&mut self, id: i32) {

@@ -81,14 +81,17 @@ impl Consumer {
         metadata: &TopicMetadata,
         by_leader: &mut BTreeMap<NodeId, FetchOffsets>,
     ) -> Result<bool, ClientError> {
-        let mut is_stale = false;
         let first = PartitionIndex(0);
         let last = PartitionIndex(u32::MAX);
-        let all = (Arc::clone(topic), first)..=(Arc::clone(topic), last);
-        let all: Vec<_> =
-            self.positions.range(all).map(|(key, position)| (key.clone(), *position)).collect();
+        let topic_keys = (Arc::clone(topic), first)..=(Arc::clone(topic), last);
+        let positions: Vec<_> = self
+            .positions
+            .range(topic_keys)
+            .map(|(key, position)| (key.clone(), *position))
+            .collect();
 
-        for (key, position) in all {
+        let mut needs_refresh = false;
+        for (key, position) in positions {
             let index = metadata.partitions.binary_search_by_key(&key.1, |it| it.index);
             let Some(partition) = index.ok().and_then(|index| metadata.partitions.get(index))
             else {
@@ -99,33 +102,45 @@ impl Consumer {
 
             match (position.state, partition.leader) {
                 (FetchState::Ready, Some(leader)) => {
-                    let preferred =
-                        position.preferred_replica.filter(|(_, until)| Instant::now() < *until);
-                    let node = preferred.map_or(leader, |(node, _)| node);
-                    let session = self.sessions.entry(node).or_default();
-                    if !session.is_busy {
-                        // Force a full fetch to learn the high watermark: an incremental one omits it if unchanged.
-                        session.is_stale |= position.high_watermark.is_none()
-                            && session.requested.contains_key(&key);
-                        by_leader
-                            .entry(node)
-                            .or_default()
-                            .insert(key, (position.next, position.validated_epoch));
-                    }
+                    self.add_to_fetch(key, &position, leader, by_leader)
                 }
                 (FetchState::Ready, None) => {
                     let code = ErrorCode::LeaderNotAvailable;
                     let rejection = BrokerError { what: partition_name(&key), code, message: None };
                     self.block_partitions(&[key], &rejection.into());
-                    is_stale = true;
+                    needs_refresh = true;
                 }
-                (FetchState::AwaitingMetadata, _) => is_stale = true,
+                (FetchState::AwaitingMetadata, _) => needs_refresh = true,
                 (FetchState::AwaitingReset(spec), _) => self.spawn_offset_lookup(key, spec),
                 (FetchState::Resetting(_) | FetchState::Validating, _) => {}
             }
         }
 
-        Ok(is_stale)
+        Ok(needs_refresh)
+    }
+
+    /// Adds a partition to the next fetch from its preferred replica or its leader, unless that broker is busy.
+    fn add_to_fetch(
+        &mut self,
+        key: PartitionKey,
+        position: &FetchPosition,
+        leader: NodeId,
+        by_broker: &mut BTreeMap<NodeId, FetchOffsets>,
+    ) {
+        let node = match position.preferred_replica {
+            Some((preferred, until)) if Instant::now() < until => preferred,
+            _ => leader,
+        };
+        let session = self.sessions.entry(node).or_default();
+        if session.is_busy {
+            return;
+        }
+
+        // Force a full fetch to learn the high watermark: an incremental one omits it if unchanged.
+        if position.high_watermark.is_none() && session.requested.contains_key(&key) {
+            session.is_stale = true;
+        }
+        by_broker.entry(node).or_default().insert(key, (position.next, position.validated_epoch));
     }
 
     /// Resets to the earliest offsets if a topic was deleted and recreated, because the old offsets are invalid.
@@ -383,9 +398,12 @@ impl Consumer {
         let is_current = |at: &FetchPosition| {
             at.state == FetchState::Ready && Some(&(at.next, at.validated_epoch)) == requested
         };
-        if !self.positions.get(key).is_some_and(is_current)
-            || !self.check_partition_error(key, &partition)?
-        {
+        if !self.positions.get(key).is_some_and(is_current) {
+            return Ok(());
+        }
+
+        let may_have_records = self.check_partition_error(key, &partition)?;
+        if !may_have_records {
             return Ok(());
         }
 
@@ -397,12 +415,14 @@ impl Consumer {
         }
 
         self.stats.bytes += partition.records.as_ref().map_or(0, |it| it.len() as u64);
+
+        // Records that were read before an error are counted too.
         let before = records.len();
-        let read = read_partition(key, partition, position, &self.options.decompress, records);
+        let result = read_partition(key, partition, position, &self.options.decompress, records);
         if position.preferred_replica.is_some_and(|(preferred, _)| preferred == node) {
             self.stats.records_from_followers += (records.len() - before) as u64;
         }
-        read
+        result
     }
 
     /// Handles a partition's error code; returns true if the response may contain records for it.
@@ -418,8 +438,11 @@ impl Consumer {
             return Ok(true);
         };
 
-        let is_from_follower =
-            self.positions.get_mut(key).and_then(|it| it.preferred_replica.take()).is_some();
+        // After any error, go back to fetching from the leader.
+        let former_replica =
+            self.positions.get_mut(key).and_then(|position| position.preferred_replica.take());
+        let is_from_follower = former_replica.is_some();
+
         match (rejection.code, self.options.reset) {
             // A follower may lag, so fetch from the leader again before resetting the offset.
             (ErrorCode::OffsetOutOfRange, _) if is_from_follower => Ok(false),

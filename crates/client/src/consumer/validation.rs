@@ -64,6 +64,7 @@ impl Consumer {
             }
 
             match position.last_epoch.zip(partition.leader_epoch) {
+                // The leader has changed since the last consumed batch.
                 Some((last, current)) if last < current => {
                     position.state = FetchState::Validating;
                     position.preferred_replica = None;
@@ -73,6 +74,7 @@ impl Consumer {
                         leader_epoch: last.to_wire(),
                     });
                 }
+                // The metadata is older than that batch, so refresh it.
                 Some((last, current))
                     if current < last && position.stale_refreshes < MAX_STALE_REFRESHES =>
                 {
@@ -116,32 +118,32 @@ impl Consumer {
         &mut self,
         Validation { topic, requested, result }: Validation,
     ) -> Result<(), ClientError> {
-        let is_unsupported = matches!(result, Err(ClientError::Unsupported { .. }));
+        // Only the positions that still wait for this response take part.
         let mut epochs = BTreeMap::new();
         for partition in requested {
             let Some(index) = PartitionIndex::from_wire(partition.partition) else { continue };
             let key = (Arc::clone(&topic), index);
-            let epoch = LeaderEpoch::from_wire(partition.current_leader_epoch);
-            let position = self.positions.get_mut(&key);
-            let Some(position) = position.filter(|it| it.state == FetchState::Validating) else {
-                continue;
-            };
-            position.state = FetchState::Ready;
-            if is_unsupported {
-                position.validated_epoch = epoch;
-            } else {
-                epochs.insert(key, epoch);
+            if let Some(position) = self.positions.get_mut(&key)
+                && position.state == FetchState::Validating
+            {
+                position.state = FetchState::Ready;
+                epochs.insert(key, LeaderEpoch::from_wire(partition.current_leader_epoch));
             }
         }
 
-        let response = match result {
-            Ok(response) => response,
-            Err(_) if is_unsupported => return Ok(()),
-            Err(error) => {
-                return self.handle_validation_error(&Vec::from_iter(epochs.into_keys()), error);
+        match result {
+            Ok(response) => self.apply_epoch_ends(epochs, response),
+            // This leader cannot validate positions, so accept them as they are.
+            Err(ClientError::Unsupported { .. }) => {
+                for (key, epoch) in epochs {
+                    if let Some(position) = self.positions.get_mut(&key) {
+                        position.validated_epoch = epoch;
+                    }
+                }
+                Ok(())
             }
-        };
-        self.apply_epoch_ends(epochs, response)
+            Err(error) => self.handle_validation_error(&Vec::from_iter(epochs.into_keys()), error),
+        }
     }
 
     /// Applies the response to every partition in `epochs`, even if some fail. Returns the first error.
@@ -181,6 +183,8 @@ impl Consumer {
         if error.is_retriable_at_leader() { Ok(()) } else { Err(error) }
     }
 
+    /// Validates a position against `end`, where its last epoch ends in the leader's log. A position after that offset
+    /// moves back to it. If the leader reports no such offset, the position is reset.
     fn apply_epoch_end(
         &mut self,
         key: &PartitionKey,
@@ -207,20 +211,22 @@ impl Consumer {
 
         self.stats.truncations += 1;
         let from = position.next;
-        *position = match end_offset {
-            Some(next) => FetchPosition {
-                last_epoch,
-                validated_epoch,
-                validated_topic_id: position.validated_topic_id,
-                ..FetchPosition::new(next, FetchState::Ready)
-            },
-            None => FetchPosition {
-                reset_from: Some((ResetCause::Truncated, from)),
-                ..FetchPosition::new(position.next, FetchState::AwaitingReset(reset))
-            },
-        };
-        if let Some(to) = end_offset {
-            self.record_reset(key, ResetCause::Truncated, from, to);
+        match end_offset {
+            Some(to) => {
+                *position = FetchPosition {
+                    last_epoch,
+                    validated_epoch,
+                    validated_topic_id: position.validated_topic_id,
+                    ..FetchPosition::new(to, FetchState::Ready)
+                };
+                self.record_reset(key, ResetCause::Truncated, from, to);
+            }
+            None => {
+                *position = FetchPosition {
+                    reset_from: Some((ResetCause::Truncated, from)),
+                    ..FetchPosition::new(from, FetchState::AwaitingReset(reset))
+                };
+            }
         }
 
         Ok(())

@@ -99,6 +99,7 @@ pub(super) async fn join(
     }
 }
 
+/// Runs one round of JoinGroup and SyncGroup. Returns the assigned partitions, and the metadata that they are based on.
 async fn join_once(
     member: &Member,
     owned: &Partitions,
@@ -111,27 +112,14 @@ async fn join_once(
         ..MetadataSnapshot::default()
     };
 
-    let Membership { id, generation } = member.membership().clone();
-    let topics = snapshot.subscribed.clone();
-    let user_data = member.sticky_user_data().clone();
-    let subscription = Subscription { topics, owned: owned.clone(), generation, user_data };
     let assignor = Str::from_static(assignor_name(options.protocol));
-    let request = JoinGroupRequest {
-        group_id: member.group_id(),
-        session_timeout_ms: duration_to_wire_ms(options.session_timeout),
-        rebalance_timeout_ms: duration_to_wire_ms(options.rebalance_timeout),
-        member_id: id,
-        group_instance_id: member.instance_id(),
-        protocol_type: Str::from_static(PROTOCOL_TYPE),
-        protocols: vec![JoinGroupRequestProtocol {
-            name: assignor.clone(),
-            metadata: subscription.encode(),
-        }],
-        ..JoinGroupRequest::default()
-    };
+    let request = build_join_request(member, owned, &snapshot, assignor.clone());
 
+    // The coordinator may take the entire rebalance timeout to respond.
     let timeout = options.rebalance_timeout + Duration::from_secs(5);
     let joined = connection.send_capped(&request, i16::MAX, timeout).await?;
+
+    // Store the member id before the error check, because MEMBER_ID_REQUIRED carries the id for the next attempt.
     if !joined.member_id.is_empty() {
         member.membership().id = joined.member_id.clone();
     }
@@ -150,7 +138,7 @@ async fn join_once(
         protocol_name: Some(assignor),
         assignments: assignments
             .into_iter()
-            .map(|(member, assignment)| encode_assignment(&member, assignment))
+            .map(|(member_id, assignment)| encode_assignment(&member_id, assignment))
             .collect(),
     };
 
@@ -165,6 +153,32 @@ async fn join_once(
     Ok((assigned, snapshot))
 }
 
+fn build_join_request(
+    member: &Member,
+    owned: &Partitions,
+    snapshot: &MetadataSnapshot,
+    assignor: Str,
+) -> JoinGroupRequest {
+    let Membership { id, generation } = member.membership().clone();
+    let topics = snapshot.subscribed.clone();
+    let user_data = member.sticky_user_data().clone();
+    let subscription = Subscription { topics, owned: owned.clone(), generation, user_data };
+
+    JoinGroupRequest {
+        group_id: member.group_id(),
+        session_timeout_ms: duration_to_wire_ms(member.options.session_timeout),
+        rebalance_timeout_ms: duration_to_wire_ms(member.options.rebalance_timeout),
+        member_id: id,
+        group_instance_id: member.instance_id(),
+        protocol_type: Str::from_static(PROTOCOL_TYPE),
+        protocols: vec![JoinGroupRequestProtocol {
+            name: assignor,
+            metadata: subscription.encode(),
+        }],
+        ..JoinGroupRequest::default()
+    }
+}
+
 fn assignor_name(protocol: GroupProtocol) -> &'static str {
     match protocol {
         GroupProtocol::Eager | GroupProtocol::Consumer => "range",
@@ -174,7 +188,7 @@ fn assignor_name(protocol: GroupProtocol) -> &'static str {
     }
 }
 
-/// Assigns partitions to the members, as the leader.
+/// Assigns partitions to the members, as the leader, and records the partition counts that it used in `snapshot`.
 async fn assign(
     member: &Member,
     joined: &JoinGroupResponse,
@@ -186,6 +200,7 @@ async fn assign(
         members.insert(joiner.member_id.as_str().to_owned(), subscription);
     }
 
+    // The refresh fills in the counts of the topics that are listed here.
     snapshot.partition_counts =
         members.values().flat_map(|it| &it.topics).map(|topic| (topic.clone(), 0)).collect();
     snapshot.refresh_partition_counts(member).await?;

@@ -35,11 +35,12 @@ pub(super) async fn send_heartbeat(
 ) -> Result<HeartbeatOutcome, ClientError> {
     member.commit_revoked(&revoked_offsets).await?;
 
-    let owned = group_by_topic(&owned).into_iter().filter_map(|(topic, all)| {
-        let partitions = all.into_iter().map(PartitionIndex::to_wire).collect();
+    let owned_topics = group_by_topic(&owned).into_iter().filter_map(|(topic, indexes)| {
+        let partitions = indexes.into_iter().map(PartitionIndex::to_wire).collect();
         Some(TopicPartitions { topic_id: *ids.get(&topic)?, partitions })
     });
 
+    // Hold the lock from reading the member epoch for the request until storing the one from the response.
     let heartbeat_guard = member.heartbeat_lock.lock().await;
     let request = ConsumerGroupHeartbeatRequest {
         rack_id: member.rack.clone(),
@@ -49,7 +50,7 @@ pub(super) async fn send_heartbeat(
             member.topics.iter().map(|it| Str::from(it.as_str())).collect(),
         ),
         subscribed_topic_regex: member.options.pattern.as_deref().map(Str::from),
-        topic_partitions: Some(owned.collect()),
+        topic_partitions: Some(owned_topics.collect()),
         ..base_request(member)
     };
 
@@ -63,6 +64,7 @@ pub(super) async fn send_heartbeat(
         return Ok(HeartbeatOutcome { interval, assigned: None });
     };
 
+    // The assignment has topic ids, which `ids` translates to names.
     let target: BTreeMap<_, _> =
         assignment.topic_partitions.into_iter().map(|it| (it.topic_id, it.partitions)).collect();
     update_topic_ids(member, &mut ids, &target).await;

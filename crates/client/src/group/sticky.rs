@@ -52,36 +52,36 @@ pub(super) fn sticky_assign(
 ) -> BTreeMap<String, MemberAssignment> {
     let owners = owners(members);
     let assignments = members.keys().map(|id| (id, MemberAssignment::new())).collect();
-    let mut balancer =
-        Balancer { members, assignments, loads: members.keys().map(|id| (0, id)).collect() };
+    let loads = members.keys().map(|id| (0, id)).collect();
+    let mut balancer = Balancer { members, assignments, loads };
 
+    // A partition stays with its owner, if that is still subscribed.
     let mut unassigned = Vec::new();
     for (topic, count) in partition_counts {
         for index in (0..*count).map(PartitionIndex) {
-            match owners
-                .get(&(topic.as_str(), index))
-                .filter(|owner| balancer.is_subscribed(owner, topic))
-            {
-                Some(owner) => balancer.update_assignment(owner, topic, |all| all.push(index)),
-                None => unassigned.push((topic, index)),
+            match owners.get(&(topic.as_str(), index)) {
+                Some(owner) if balancer.is_subscribed(owner, topic) => {
+                    balancer.update_assignment(owner, topic, |indexes| indexes.push(index));
+                }
+                _ => unassigned.push((topic, index)),
             }
         }
     }
 
     for (topic, index) in unassigned {
         if let Some((_, least_loaded)) = balancer.least_loaded_subscriber(topic) {
-            balancer.update_assignment(least_loaded, topic, |all| all.push(index));
+            balancer.update_assignment(least_loaded, topic, |indexes| indexes.push(index));
         }
     }
 
     // Each move lowers the sum of the squared loads, so the loop terminates.
     while let Some((from, topic, to)) = balancer.next_move() {
         let index = balancer.update_assignment(from, &topic, Vec::pop);
-        balancer.update_assignment(to, &topic, |all| all.extend(index));
+        balancer.update_assignment(to, &topic, |indexes| indexes.extend(index));
     }
 
     for assignment in balancer.assignments.values_mut() {
-        assignment.retain(|_, all| !all.is_empty());
+        assignment.retain(|_, indexes| !indexes.is_empty());
     }
     balancer.assignments.into_iter().map(|(id, assignment)| (id.clone(), assignment)).collect()
 }

@@ -76,7 +76,7 @@ impl Tasks {
 }
 
 impl GroupConsumer {
-    /// Starts all tasks that are due and not running; returns when the next one is due.
+    /// Starts all tasks that are due and not running; returns the time of the next heartbeat or metadata check.
     pub(super) fn spawn_due_tasks(&mut self) -> Option<Instant> {
         let now = Instant::now();
         *self.member.last_poll() = now;
@@ -109,17 +109,22 @@ impl GroupConsumer {
             && self.tasks.last_commit + interval <= now
         {
             self.tasks.last_commit = now;
-            let member = Arc::clone(&self.member);
-            let offsets = self.uncommitted_offsets();
-            if !offsets.is_empty() {
-                let commit = async move {
-                    TaskResult::Committed(member.commit(&offsets).await.map(|()| offsets))
-                };
-                self.tasks.commit = Some(self.tasks.running.spawn(commit));
-            }
+            self.spawn_auto_commit();
         }
 
         self.tasks.next_heartbeat.into_iter().chain(self.tasks.next_metadata_check).min()
+    }
+
+    fn spawn_auto_commit(&mut self) {
+        let offsets = self.uncommitted_offsets();
+        if offsets.is_empty() {
+            return;
+        }
+
+        let member = Arc::clone(&self.member);
+        let commit =
+            async move { TaskResult::Committed(member.commit(&offsets).await.map(|()| offsets)) };
+        self.tasks.commit = Some(self.tasks.running.spawn(commit));
     }
 
     fn spawn_join(&mut self) {
@@ -185,9 +190,10 @@ impl GroupConsumer {
         }));
     }
 
-    pub(super) fn handle_task_result(&mut self, joined: JoinedTask) -> Result<(), ClientError> {
-        let (id, outcome) = match joined {
-            Ok(joined) => joined,
+    pub(super) fn handle_task_result(&mut self, task: JoinedTask) -> Result<(), ClientError> {
+        let (id, outcome) = match task {
+            Ok(finished) => finished,
+            // The task was cancelled, or it panicked.
             Err(error) => {
                 if error.is_panic() {
                     self.on_partitions_lost();
@@ -217,6 +223,7 @@ impl GroupConsumer {
             TaskResult::Heartbeat(Ok(heartbeat)) => self.on_heartbeat(heartbeat),
             TaskResult::Heartbeat(Err(error)) => {
                 self.tasks.next_heartbeat = Some(Instant::now() + HEARTBEAT_RETRY_BACKOFF);
+                // With the consumer protocol, the first heartbeat is the join.
                 let join_failed = self.state == MemberState::Unjoined && !is_transient(&error);
                 return if join_failed { Err(error) } else { self.handle_coordinator_error(error) };
             }
@@ -227,7 +234,8 @@ impl GroupConsumer {
                 match found {
                     // An open transaction has pending offsets. Retry until it completes or times out.
                     Err(error) if error.code() == Some(ErrorCode::UnstableOffsetCommit) => {}
-                    found => self.init_positions(&found?),
+                    Err(error) => return Err(error),
+                    Ok(offsets) => self.init_positions(&offsets),
                 }
             }
             TaskResult::Committed(result) => {

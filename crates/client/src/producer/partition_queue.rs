@@ -173,6 +173,7 @@ impl PartitionQueue {
             self.close_batch();
         }
 
+        // A retried batch keeps its sequence number, so that the leader can detect a duplicate.
         let next = self.batches.get(at)?;
         let sequence_info = match next.sequence_info {
             None if self.options.idempotent => {
@@ -182,15 +183,14 @@ impl PartitionQueue {
         };
 
         let next = self.batches.get_mut(at)?;
-        send_state.stats.retries += u64::from(!next.bytes.is_empty());
+        // A batch has bytes only if an earlier attempt sealed it.
+        let is_retry = !next.bytes.is_empty();
+        send_state.stats.retries += u64::from(is_retry);
         next.sequence_info = sequence_info;
         if let Err(error) = next.seal() {
             let what = format!("batch for {}-{}", self.topic, self.partition);
-            self.complete(
-                at,
-                Err(Arc::new(ClientError::Records { what, reason: error.to_string() })),
-                send_state,
-            );
+            let error = ClientError::Records { what, reason: error.to_string() };
+            self.complete(at, Err(Arc::new(error)), send_state);
             return None;
         }
 
@@ -228,6 +228,7 @@ impl PartitionQueue {
         })
     }
 
+    /// Completes the batch that was sent in `request_id`, or prepares its retry. The batch may have expired meanwhile.
     pub(super) fn handle_response(
         &mut self,
         request_id: u64,
@@ -249,23 +250,28 @@ impl PartitionQueue {
         };
         let code = error.code();
         if code == Some(ErrorCode::DuplicateSequenceNumber) {
+            // An earlier attempt was written, at an offset that is unknown.
             return self.handle_success(at, None, now, send_state);
         }
 
-        batch.is_in_doubt |= !code.is_some_and(|code| NOT_WRITTEN_ERRORS.contains(&code));
+        let is_certainly_unwritten = code.is_some_and(|code| NOT_WRITTEN_ERRORS.contains(&code));
+        batch.is_in_doubt |= !is_certainly_unwritten;
         self.may_pipeline = false;
+
+        let is_first = at == 0;
         // With idempotence, a later batch fails because of the first one, which does not use up its retries.
-        let is_failed_attempt = is_transient(&error) && (at == 0 || !self.options.idempotent);
+        let is_failed_attempt = is_transient(&error) && (is_first || !self.options.idempotent);
         batch.failed_attempts = batch.failed_attempts.saturating_add(is_failed_attempt.into());
 
-        if self.options.retries.is_some_and(|retries| retries < batch.failed_attempts) {
+        if self.options.retries.is_some_and(|retries| batch.failed_attempts > retries) {
+            // This batch fails for good; the backoff is for the batches after it.
             self.back_off(Arc::clone(&error), now);
             self.complete(at, Err(error), send_state);
             return;
         }
 
         // Only the first batch's error decides how to recover. A later batch stays queued, and is sent again.
-        if at > 0 {
+        if !is_first {
             return;
         }
 
@@ -284,7 +290,7 @@ impl PartitionQueue {
                 self.back_off(error, now);
             }
             _ if is_transient(&error) => self.back_off(error, now),
-            _ => self.complete(0, Err(error), send_state),
+            _ => self.complete(at, Err(error), send_state),
         }
     }
 

@@ -42,6 +42,15 @@ enum TaskResult {
     PartitionsAdded(ProducerIdentity, Vec<usize>, Result<(), ClientError>),
 }
 
+/// What [`Sender::scan_queues`] found. Queues are given by their position in the accumulator.
+struct QueueScan {
+    /// When the next backoff or linger time ends.
+    next_due: Option<Instant>,
+    /// The queues that wait for a producer id, or to be added to the transaction.
+    unregistered: Vec<usize>,
+    first_failing: Option<usize>,
+}
+
 pub(super) async fn run(shared: Arc<SharedProducer>) {
     let mut sender = Sender {
         shared: Arc::clone(&shared),
@@ -67,7 +76,7 @@ pub(super) async fn run(shared: Arc<SharedProducer>) {
             timer.as_mut().reset(next_wake);
         }
 
-        let completed = std::future::poll_fn(|context| {
+        let request_completed = std::future::poll_fn(|context| {
             let mut any_completed = false;
             for channel in sender.channels.values_mut() {
                 any_completed |= channel.poll(context);
@@ -77,7 +86,7 @@ pub(super) async fn run(shared: Arc<SharedProducer>) {
         tokio::select! {
             biased;
             Some(ended) = sender.tasks.join_next() => finished = ended.ok(),
-            () = completed => {}
+            () = request_completed => {}
             () = shared.wake_sender.notified() => {}
             () = &mut timer, if next_wake.is_some() => {}
         }
@@ -163,63 +172,64 @@ impl Sender {
 
     /// Finds the queues that can send, and starts the tasks that the other queues wait for. Returns the next deadline.
     fn find_ready_queues(&mut self, state: &mut AccumulatorState, now: Instant) -> Option<Instant> {
-        let mut next_wake = None;
-        let mut wake_at = |time: Instant| next_wake = Some(time.min(next_wake.unwrap_or(time)));
-        state.for_each_active(|_, queue, send_state| {
-            if let Some(deadline) = queue.expire(now, send_state) {
-                wake_at(deadline);
-            }
-        });
-        if let Some(failure) = state.send_state.failure.clone() {
-            state.for_each_active(|_, queue, send_state| queue.fail_unsent(&failure, send_state));
+        let next_expiry = fail_undeliverable_batches(state, now);
+        let scan = self.scan_queues(state, now);
+
+        for topic in state.stale_topics.drain(..) {
+            let after_error = false;
+            self.spawn_metadata_refresh(&topic, after_error);
         }
 
+        let failing = scan.first_failing.map(|queue_index| &*state.queue(queue_index));
+        self.publish_blocking_error(failing, now);
+
+        if !scan.unregistered.is_empty() && !self.is_registering {
+            self.spawn_producer_id_or_add_partitions(state, scan.unregistered);
+        }
+
+        next_expiry.into_iter().chain(scan.next_due).min()
+    }
+
+    /// Makes each queue that can send a candidate for its leader's next request, and starts a metadata refresh for each
+    /// that lacks a leader.
+    fn scan_queues(&mut self, state: &mut AccumulatorState, now: Instant) -> QueueScan {
         let skip_linger = state.drain_target.is_some();
         let adds_partitions = state.adds_partitions;
         let needs_producer_id =
             self.shared.options.idempotent && state.send_state.identity.is_none();
 
-        let mut unregistered = Vec::new();
-        let mut first_failing = None;
+        let mut scan = QueueScan { next_due: None, unregistered: Vec::new(), first_failing: None };
         state.for_each_active(|queue_index, queue, _| {
-            if first_failing.is_none() && queue.last_error.is_some() {
-                first_failing = Some(queue_index);
+            if queue.last_error.is_some() {
+                scan.first_failing.get_or_insert(queue_index);
             }
 
             let Some(due) = queue.due_at(skip_linger) else { return };
             if now < queue.retry_at {
-                wake_at(queue.retry_at);
+                keep_earliest(&mut scan.next_due, queue.retry_at);
                 return;
             }
 
-            match queue.leader {
-                None => self.spawn_metadata_refresh(&queue.topic, true),
-                Some(_) if needs_producer_id || (adds_partitions && !queue.is_in_transaction) => {
-                    unregistered.push(queue_index)
-                }
-                Some(leader) => {
-                    let channel = self.channels.entry(leader).or_default();
-                    channel.candidates.push(queue_index);
-                    channel.is_due |= due <= now;
-                    if now < due {
-                        wake_at(due);
-                    }
-                }
+            let Some(leader) = queue.leader else {
+                let after_error = true;
+                self.spawn_metadata_refresh(&queue.topic, after_error);
+                return;
+            };
+            if needs_producer_id || (adds_partitions && !queue.is_in_transaction) {
+                scan.unregistered.push(queue_index);
+                return;
+            }
+
+            // A lingering batch causes no request, but joins one that another batch causes.
+            let channel = self.channels.entry(leader).or_default();
+            channel.candidates.push(queue_index);
+            if due <= now {
+                channel.is_due = true;
+            } else {
+                keep_earliest(&mut scan.next_due, due);
             }
         });
-
-        for topic in state.stale_topics.drain(..) {
-            self.spawn_metadata_refresh(&topic, false);
-        }
-        self.publish_blocking_error(
-            first_failing.map(|queue_index| &*state.queue(queue_index)),
-            now,
-        );
-        if !unregistered.is_empty() && !self.is_registering {
-            self.spawn_producer_id_or_add_partitions(state, unregistered);
-        }
-
-        next_wake
+        scan
     }
 
     fn publish_blocking_error(&mut self, failing: Option<&PartitionQueue>, now: Instant) {
@@ -274,33 +284,19 @@ impl Sender {
 
     /// Sends at most one request to each leader that has a due batch. The request also includes lingering batches.
     fn send_requests(&mut self, state: &mut AccumulatorState) {
-        let SharedProducer { client, options, .. } = &*self.shared;
+        let is_usable = |open: &Connection| !open.is_closed() && open.throttled_until().is_none();
+
         for (node, channel) in &mut self.channels {
-            if std::mem::take(&mut channel.is_due)
+            let is_due = std::mem::take(&mut channel.is_due);
+            if is_due
                 && !channel.is_connecting
-                && channel.in_flight() < options.in_flight_max
+                && channel.in_flight() < self.shared.options.in_flight_max
             {
-                let is_usable =
-                    |open: &Connection| !open.is_closed() && open.throttled_until().is_none();
                 if channel.connection.as_ref().is_some_and(is_usable) {
                     send_produce_request(channel, state, &self.shared);
                 } else if channel.in_flight() == 0 {
                     // Reconnect only with no request in flight, or new requests could overtake the old ones.
-                    channel.is_connecting = true;
-                    if channel.connection.is_some() && options.acks == Acks::None {
-                        // With acks=0, a broker signals that it is no longer the leader by closing the connection.
-                        client.state().topics.clear();
-                    }
-
-                    let client = client.clone();
-                    let node = *node;
-                    self.tasks.spawn(async move {
-                        let connection = client.connect_to_broker(node).await;
-                        if let Ok(connection) = &connection {
-                            connection.wait_out_throttle().await;
-                        }
-                        TaskResult::Connected(node, connection)
-                    });
+                    spawn_connect(&mut self.tasks, *node, channel, &self.shared);
                 }
             }
 
@@ -362,6 +358,50 @@ impl Sender {
     }
 }
 
+/// Fails the batches that have expired, and all unsent ones if the transaction has failed. Returns the next expiry.
+fn fail_undeliverable_batches(state: &mut AccumulatorState, now: Instant) -> Option<Instant> {
+    let mut next_expiry = None;
+    state.for_each_active(|_, queue, send_state| {
+        if let Some(deadline) = queue.expire(now, send_state) {
+            keep_earliest(&mut next_expiry, deadline);
+        }
+    });
+
+    if let Some(failure) = state.send_state.failure.clone() {
+        state.for_each_active(|_, queue, send_state| queue.fail_unsent(&failure, send_state));
+    }
+    next_expiry
+}
+
+fn keep_earliest(earliest: &mut Option<Instant>, time: Instant) {
+    if earliest.is_none_or(|earliest| time < earliest) {
+        *earliest = Some(time);
+    }
+}
+
+/// Starts a task that obtains a connection to `node`, and waits until that is no longer throttled.
+fn spawn_connect(
+    tasks: &mut JoinSet<TaskResult>,
+    node: NodeId,
+    channel: &mut BrokerChannel,
+    shared: &SharedProducer,
+) {
+    channel.is_connecting = true;
+    if channel.connection.is_some() && shared.options.acks == Acks::None {
+        // With acks=0, a broker signals that it is no longer the leader by closing the connection.
+        shared.client.state().topics.clear();
+    }
+
+    let client = shared.client.clone();
+    tasks.spawn(async move {
+        let connection = client.connect_to_broker(node).await;
+        if let Ok(connection) = &connection {
+            connection.wait_out_throttle().await;
+        }
+        TaskResult::Connected(node, connection)
+    });
+}
+
 fn send_produce_request(
     channel: &mut BrokerChannel,
     state: &mut AccumulatorState,
@@ -389,7 +429,7 @@ fn send_produce_request(
         bytes += batch.len();
         add_batch(&mut request, queue, batch);
         queues.push(*queue_index);
-        if options.request_bytes <= bytes {
+        if bytes >= options.request_bytes {
             break;
         }
     }

@@ -26,6 +26,7 @@ use crate::coordinator::Coordinator;
 use crate::error::{BrokerError, ClientError};
 use crate::group::{GroupPosition, group_offsets_by_topic};
 use crate::permission::{Requires as _, Resource};
+use crate::retry::MissingTopic;
 use ottla_auth::Operation;
 
 #[derive(Debug, Default)]
@@ -104,7 +105,9 @@ impl Producer {
     fn commit_or_abort(&mut self, is_commit: bool) -> BoxFuture<'_, Result<(), ClientError>> {
         Box::pin(async move {
             let shared = Arc::clone(&self.shared);
+            // This fails unless the producer is transactional.
             shared.coordinator()?;
+
             match self.transaction.phase {
                 TransactionPhase::Uninitialized | TransactionPhase::Empty => return Ok(()),
                 TransactionPhase::Ending { is_commit: pending_is_commit }
@@ -120,15 +123,18 @@ impl Producer {
                 return Err(ClientError::MustAbort(failure));
             }
 
+            // If this call fails or is cancelled, the phase stays `Ending`, which allows only the same call again.
             self.transaction.phase = TransactionPhase::Ending { is_commit };
             let identity = match shared.end_transaction(is_commit, failure.is_some()).await {
+                Ok(identity) => identity,
                 Err(error)
                     if is_commit && error.code() == Some(ErrorCode::TransactionAbortable) =>
                 {
+                    // The commit has certainly failed, so allow an abort.
                     self.transaction.phase = TransactionPhase::Ongoing;
                     return Err(shared.record_abortable_error(error));
                 }
-                ended => ended?,
+                Err(error) => return Err(error),
             };
 
             let mut state = shared.state();
@@ -211,7 +217,8 @@ impl SharedProducer {
         };
 
         let what = || "producer id".to_owned();
-        let attempt = || async {
+        // Without a transactional id there is no coordinator, and any broker assigns the id.
+        let ask_any_broker = || async {
             let timeout = self.client.options().connection.request_timeout;
             let response = self
                 .client
@@ -230,7 +237,11 @@ impl SharedProducer {
                     .send_with_retries(&request, MAX_INIT_PRODUCER_ID_VERSION, |it| it.error_code)
                     .await?
             }
-            None => self.client.retry("requesting a producer id", true, attempt).await?,
+            None => {
+                self.client
+                    .retry("requesting a producer id", MissingTopic::Retry, ask_any_broker)
+                    .await?
+            }
         };
 
         let missing = || {
@@ -277,14 +288,15 @@ impl SharedProducer {
         let coordinator = self.coordinator()?;
         let (identity, version) = self.identity_and_version();
 
-        let add = AddOffsetsToTxnRequest {
+        let add_offsets = AddOffsetsToTxnRequest {
             transactional_id: Str::from(&*coordinator.key),
             producer_id: identity.id.to_wire(),
             producer_epoch: identity.epoch.to_wire(),
             group_id: Str::from(&*group.key),
         };
+        // With transaction version 2, the commit itself adds the group to the transaction (KIP-890).
         if version == TV1_REQUEST_VERSION {
-            coordinator.send_with_retries(&add, i16::MAX, |it| it.error_code).await?;
+            coordinator.send_with_retries(&add_offsets, i16::MAX, |it| it.error_code).await?;
         }
 
         let topics = group_offsets_by_topic(
@@ -303,11 +315,12 @@ impl SharedProducer {
             partitions,
             ..Default::default()
         });
+        // Both requests carry the same ids, whether or not the first was sent.
         let request = TxnOffsetCommitRequest {
-            transactional_id: add.transactional_id,
-            group_id: add.group_id,
-            producer_id: add.producer_id,
-            producer_epoch: add.producer_epoch,
+            transactional_id: add_offsets.transactional_id,
+            group_id: add_offsets.group_id,
+            producer_id: add_offsets.producer_id,
+            producer_epoch: add_offsets.producer_epoch,
             generation_id_or_member_epoch: position.generation,
             member_id: position.member_id.clone(),
             group_instance_id: position.instance_id.clone(),

@@ -59,7 +59,8 @@ impl ShareSession {
         to_fetch: Option<BTreeMap<TopicIdPartition, Arc<str>>>,
     ) -> ExchangeOutcome {
         let mut outcome = ExchangeOutcome::default();
-        // Acknowledgements are valid only in the session that acquired the records.
+        // Acknowledgements are valid only in the session that acquired the records. If that has closed, report the
+        // error that the leader would return.
         if self.open.is_none() && !acks.is_empty() {
             acks.clear();
             let checked =
@@ -67,7 +68,8 @@ impl ShareSession {
             outcome.unconfirmed = checked.err().map(Into::into);
         }
 
-        let has_acks = !acks.is_empty();
+        // Gaps are acknowledged too, but the application does not wait for those.
+        let has_application_acks = !acks.is_empty();
         for (partition_id, gaps) in std::mem::take(&mut self.gaps) {
             acks.entry(partition_id).or_default().extend(gaps);
         }
@@ -75,21 +77,21 @@ impl ShareSession {
         // A request that renews locks must not fetch.
         let has_renewal =
             acks.values().flatten().any(|(_, kind)| *kind == Acknowledgement::Renew as i8);
-        let result = match to_fetch.filter(|to_fetch| !to_fetch.is_empty() && !has_renewal) {
-            Some(to_fetch) => self.fetch(acks, to_fetch, &mut outcome).await,
-            None if acks.is_empty() => Ok(()),
-            None => self.acknowledge(acks, has_renewal, &mut outcome).await,
+        let result = match to_fetch {
+            Some(to_fetch) if !to_fetch.is_empty() && !has_renewal => {
+                self.fetch(acks, to_fetch, &mut outcome).await
+            }
+            _ if acks.is_empty() => Ok(()),
+            _ => self.acknowledge(acks, has_renewal, &mut outcome).await,
         };
 
         if let Err(error) = result {
-            let client = &self.member.coordinator.client;
-            self.partitions.values().for_each(|topic| client.forget_topic(topic));
-            *self = Self::new(self.member.clone(), self.node);
+            self.reset();
             // Drop the fetched records: the leader releases their locks when the session closes.
             outcome.records.clear();
             // If the request carried acknowledgements, the next commit reports the error; otherwise the next poll does,
             // unless the error is transient.
-            if has_acks {
+            if has_application_acks {
                 outcome.unconfirmed = Some(error);
             } else {
                 outcome.failure = if is_transient(&error) { None } else { Some(error) };
@@ -98,6 +100,14 @@ impl ShareSession {
         }
 
         outcome
+    }
+
+    /// Abandons the session, and the cached metadata of its topics, whose leaders may have changed.
+    fn reset(&mut self) {
+        for topic in self.partitions.values() {
+            self.member.coordinator.client.forget_topic(topic);
+        }
+        *self = Self::new(self.member.clone(), self.node);
     }
 
     /// Returns the connection, opening it if needed, and the epoch for this request. Advances the session epoch.
@@ -123,21 +133,9 @@ impl ShareSession {
         has_renewal: bool,
         outcome: &mut ExchangeOutcome,
     ) -> Result<(), ClientError> {
-        let batch = |(first_offset, last_offset, kind)| acknowledge::AcknowledgementBatch {
-            first_offset,
-            last_offset,
-            acknowledge_types: vec![kind],
-        };
-        let partitions = acks.into_iter().map(|((id, index), all)| {
-            let acknowledgement_batches = ack_ranges(all).map(batch).collect();
-            (
-                id,
-                acknowledge::AcknowledgePartition {
-                    partition_index: index.to_wire(),
-                    acknowledgement_batches,
-                },
-            )
-        });
+        let partitions = acks
+            .into_iter()
+            .map(|((id, index), offsets)| (id, to_acknowledge_partition(index, offsets)));
         let topics = group_by_topic_id(partitions)
             .map(|(topic_id, partitions)| acknowledge::AcknowledgeTopic { topic_id, partitions });
 
@@ -170,36 +168,29 @@ impl ShareSession {
 
     async fn fetch(
         &mut self,
-        mut acks: PendingAcks,
+        acks: PendingAcks,
         to_fetch: BTreeMap<TopicIdPartition, Arc<str>>,
         outcome: &mut ExchangeOutcome,
     ) -> Result<(), ClientError> {
-        let mut removed = std::mem::replace(&mut self.partitions, to_fetch);
+        let previous = std::mem::replace(&mut self.partitions, to_fetch);
+
+        // A partition joins the session by being listed in a request, so list new ones even without acknowledgements.
+        let mut listed = acks;
         for partition_id in self.partitions.keys() {
-            let was_in_session = removed.remove(partition_id).is_some();
-            if !was_in_session {
-                // List the new partition in the request, even if it has no acknowledgements.
-                acks.entry(*partition_id).or_default();
+            if !previous.contains_key(partition_id) {
+                listed.entry(*partition_id).or_default();
             }
         }
 
-        // A partition listed in a request joins the session, unless the request also lists it as forgotten.
-        let forgotten = removed
+        // Forget the partitions that have left, and those that are listed only for their acknowledgements.
+        let forgotten = previous
             .keys()
-            .chain(acks.keys())
+            .chain(listed.keys())
             .filter(|partition_id| !self.partitions.contains_key(partition_id));
         let forgotten = group_by_topic_id(forgotten.map(|(id, index)| (*id, index.to_wire())));
-
-        let batch = |(first_offset, last_offset, kind)| fetch::AcknowledgementBatch {
-            first_offset,
-            last_offset,
-            acknowledge_types: vec![kind],
-        };
-        let partitions = acks.into_iter().map(|((id, index), all)| {
-            let acknowledgement_batches = ack_ranges(all).map(batch).collect();
-            let partition_index = index.to_wire();
-            (id, fetch::FetchPartition { partition_index, acknowledgement_batches })
-        });
+        let partitions = listed
+            .into_iter()
+            .map(|((id, index), offsets)| (id, to_fetch_partition(index, offsets)));
 
         let (connection, share_session_epoch) = self.connect_and_advance_epoch().await?;
         let options = &self.member.options;
@@ -236,6 +227,7 @@ impl ShareSession {
             }
         }
 
+        // Back off, or the next fetch would repeat the errors at once.
         if has_errors && outcome.records.is_empty() {
             tokio::time::sleep(RETRY_BACKOFF).await;
         }
@@ -245,7 +237,7 @@ impl ShareSession {
 
     fn handle_partition_data(
         &mut self,
-        id: Uuid,
+        topic_id: Uuid,
         data: PartitionData,
         outcome: &mut ExchangeOutcome,
     ) -> Result<(), ClientError> {
@@ -256,8 +248,8 @@ impl ShareSession {
             outcome.unconfirmed = Some(rejection.into());
         }
 
-        let partition_id =
-            (id, PartitionIndex::from_wire(data.partition_index).unwrap_or_default());
+        let index = PartitionIndex::from_wire(data.partition_index).unwrap_or_default();
+        let partition_id = (topic_id, index);
         let Some(topic) = self.partitions.get(&partition_id) else { return Ok(()) };
         if let Err(rejection) =
             self.member.check_error_code(data.error_code, data.error_message.as_ref())
@@ -269,12 +261,10 @@ impl ShareSession {
             }
         }
 
-        let invalid = |reason| ClientError::Records {
-            what: format!("records of {topic}-{}", partition_id.1),
-            reason,
-        };
+        let invalid =
+            |reason| ClientError::Records { what: format!("records of {topic}-{index}"), reason };
         let mut records = Vec::new();
-        let key = (topic.clone(), partition_id.1);
+        let key = (topic.clone(), index);
         let first = data.acquired_records.first().and_then(|it| Offset::from_wire(it.first_offset));
         if let (RecordData::Bytes(bytes), Some(first)) = (data.records, first) {
             for batch in Batches::new(bytes) {
@@ -330,6 +320,33 @@ impl ShareSession {
         if let Some((connection, _)) = &self.open {
             let _ = connection.send(&self.build_acknowledge_request(FINAL_EPOCH)).await;
         }
+    }
+}
+
+fn to_acknowledge_partition(
+    index: PartitionIndex,
+    offsets: Vec<(Offset, i8)>,
+) -> acknowledge::AcknowledgePartition {
+    let batches = ack_ranges(offsets).map(|(first_offset, last_offset, kind)| {
+        acknowledge::AcknowledgementBatch {
+            first_offset,
+            last_offset,
+            acknowledge_types: vec![kind],
+        }
+    });
+    acknowledge::AcknowledgePartition {
+        partition_index: index.to_wire(),
+        acknowledgement_batches: batches.collect(),
+    }
+}
+
+fn to_fetch_partition(index: PartitionIndex, offsets: Vec<(Offset, i8)>) -> fetch::FetchPartition {
+    let batches = ack_ranges(offsets).map(|(first_offset, last_offset, kind)| {
+        fetch::AcknowledgementBatch { first_offset, last_offset, acknowledge_types: vec![kind] }
+    });
+    fetch::FetchPartition {
+        partition_index: index.to_wire(),
+        acknowledgement_batches: batches.collect(),
     }
 }
 
