@@ -32,8 +32,8 @@ pub(crate) type Offsets = BTreeMap<(String, PartitionIndex), (Offset, usize)>;
 pub(crate) fn parse_rows(text: &str) -> Result<Vec<OffsetRow>, LineError> {
     let lines: Vec<(usize, &str)> =
         (1..).zip(text.lines()).filter(|(_, line)| !is_blank_line(line)).collect();
-    let mut headers = lines.iter().filter(|(_, line)| Columns::from_header(line).is_some());
-    let first_header = headers.next().map_or(0, |(number, _)| *number);
+    let first_header = lines.iter().find(|(_, line)| Columns::from_header(line).is_some());
+    let first_header_number = first_header.map(|(number, _)| *number);
 
     let mut columns: Option<Columns> = None;
     let mut rows: Vec<OffsetRow> = Vec::new();
@@ -47,14 +47,15 @@ pub(crate) fn parse_rows(text: &str) -> Result<Vec<OffsetRow>, LineError> {
             Some(columns) => columns.parse_row(number, line),
             None => parse_headerless_row(number, line),
         };
+        let is_above_header = first_header_number.is_some_and(|header| number < header);
         let row = match read {
-            // A comment line: topic names cannot start with `#`.
-            Ok(Some(row)) if row.topic.starts_with('#') => continue,
-            Ok(Some(row)) => row,
             Ok(None) => continue,
+            // Two kinds of comment: one that parses as a row (no topic name starts with `#`), and one that does not.
+            Ok(Some(row)) if row.topic.starts_with('#') => continue,
             Err(_) if line.trim_start().starts_with('#') => continue,
-            // A title line above the header.
-            Err(_) if number < first_header && has_single_cell(line) => continue,
+            // A title line.
+            Err(_) if is_above_header && has_single_cell(line) => continue,
+            Ok(Some(row)) => row,
             Err(error) => return Err(error),
         };
 
@@ -214,20 +215,8 @@ impl Columns {
             let cell = cells.get(at).map(String::as_str).filter(|cell| !cell.is_empty());
             cell.ok_or_else(|| LineError::new(line, format!("missing {column}")))
         };
-        let number = |at: usize, column: &str, max: i64| {
-            let text = cell(at, column)?;
-            // Spreadsheets and data tools may write whole numbers with a decimal point.
-            let digits = text.strip_suffix(".0").unwrap_or(text);
-            let number = digits.parse::<i64>().ok().filter(|number| (0..=max).contains(number));
-            let rounded = text.contains(['E', 'e']) && text.parse::<f64>().is_ok();
-            let hint = if rounded { "; a spreadsheet has rounded it" } else { "" };
-            number.ok_or_else(|| {
-                LineError::new(
-                    line,
-                    format!("the {column} {text:?} is not a non-negative number{hint}"),
-                )
-            })
-        };
+        let number =
+            |at: usize, column: &str, max: i64| parse_number(line, column, cell(at, column)?, max);
 
         let topic = cell(self.topic, "topic")?.to_owned();
         let partition = number(self.partition, "partition", i64::from(i32::MAX))?;
@@ -241,6 +230,21 @@ impl Columns {
             offset: Offset(u64::try_from(offset).unwrap_or_default()),
         })
     }
+}
+
+/// Parses a cell as a number from 0 to `max`.
+fn parse_number(line: usize, column: &str, text: &str, max: i64) -> Result<i64, LineError> {
+    // Spreadsheets and data tools may write whole numbers with a decimal point.
+    let digits = text.strip_suffix(".0").unwrap_or(text);
+    if let Ok(number) = digits.parse::<i64>()
+        && (0..=max).contains(&number)
+    {
+        return Ok(number);
+    }
+
+    let is_rounded = text.contains(['E', 'e']) && text.parse::<f64>().is_ok();
+    let hint = if is_rounded { "; a spreadsheet has rounded it" } else { "" };
+    Err(LineError::new(line, format!("the {column} {text:?} is not a non-negative number{hint}")))
 }
 
 /// Header names of the offset column, as used in files and in the output of `--reset-offsets`, `--describe` and

@@ -37,12 +37,12 @@ pub async fn load(
     named: &[&str],
 ) -> Result<(OffsetsByGroup, Vec<String>), LoadOffsetsError> {
     let text = read_partition_list(path).map_err(LoadOffsetsError::Unreadable)?;
-    let only = match named {
+    let default_group = match named {
         [one] => Some(*one),
         _ => None,
     };
     let with_path = |error: &dyn std::fmt::Display| format!("{path}, {error}");
-    let read = parse_rows(&text).and_then(|rows| offsets_by_group(rows, only));
+    let read = parse_rows(&text).and_then(|rows| offsets_by_group(rows, default_group));
     let (mut plans, duplicates) =
         read.map_err(|error| LoadOffsetsError::Invalid(vec![with_path(&error)]))?;
 
@@ -56,18 +56,11 @@ pub async fn load(
     }
 
     plans.retain(|group, _| groups.contains(group));
-    let topics = plans.values().flat_map(|plan| plan.keys().map(|(topic, _)| topic.as_str()));
-    let topics: Vec<&str> = topics.collect::<BTreeSet<&str>>().into_iter().collect();
-    let metadata = client.metadata(Some(&topics), false).await.map_err(LoadOffsetsError::Client)?;
-
-    if !unknown_partition_errors(&plans, &metadata, &[]).is_empty() {
-        // Only the suggestions in the error messages need the names of all topics.
-        let all = client.metadata(None, false).await.map_err(LoadOffsetsError::Client)?.topics;
-        let names: Vec<&str> = all.iter().map(|topic| topic.name.as_str()).collect();
-
-        let errors = unknown_partition_errors(&plans, &metadata, &names);
+    let unknown =
+        find_unknown_partitions(client, &plans).await.map_err(LoadOffsetsError::Client)?;
+    if !unknown.is_empty() {
         return Err(LoadOffsetsError::Invalid(
-            errors.iter().map(|error| with_path(error)).collect(),
+            unknown.iter().map(|error| with_path(error)).collect(),
         ));
     }
 
@@ -76,6 +69,24 @@ pub async fn load(
     let offsets = plans.into_iter().map(|(group, plan)| (group, without_lines(plan))).collect();
     let warnings = duplicates.iter().map(|error| with_path(error)).collect();
     Ok((offsets, warnings))
+}
+
+/// Looks up the topics of `plans`, and returns the errors for those topics and partitions that do not exist.
+async fn find_unknown_partitions(
+    client: &Client,
+    plans: &BTreeMap<String, Offsets>,
+) -> Result<Vec<LineError>, ClientError> {
+    let topics = plans.values().flat_map(|plan| plan.keys().map(|(topic, _)| topic.as_str()));
+    let topics: Vec<&str> = topics.collect::<BTreeSet<&str>>().into_iter().collect();
+    let metadata = client.metadata(Some(&topics), false).await?;
+    if unknown_partition_errors(plans, &metadata, &[]).is_empty() {
+        return Ok(Vec::new());
+    }
+
+    // Build the errors again, with suggestions. Only those need the names of all topics.
+    let all = client.metadata(None, false).await?.topics;
+    let names: Vec<&str> = all.iter().map(|topic| topic.name.as_str()).collect();
+    Ok(unknown_partition_errors(plans, &metadata, &names))
 }
 
 /// Errors for lines that refer to unknown topics or partitions, without duplicates. `all` lists the existing topic

@@ -124,46 +124,23 @@ impl ConnectionArgs {
         has_own_brokers: bool,
         terminal: Terminal,
     ) -> Result<(), Failure> {
-        let mut configs = ClientConfigs::default();
         let profile = self.select_profile(has_own_brokers)?;
         if let Some(name) = &profile {
             self.command_config = Some(Profiles::locate()?.existing_path(name)?);
         }
-        if let Some(path) = &self.command_config {
-            configs.source = path.display().to_string();
-            configs.hint = Some(match &profile {
-                Some(name) => format!("Change the profile with `ottla profile set {name}`."),
-                None => format!(
-                    "{} was specified by --command-config or OTTLA_CLIENT_CONFIG.",
-                    path.display()
-                ),
-            });
-            configs.add_file(path, profile.is_some(), terminal)?;
-        }
-        configs.add_overrides(&self.properties)?;
-        configs.resolve()?;
-        configs.warn_if_unused(terminal);
 
-        configs.lacks_brokers =
-            self.command_config.is_some() && !configs.properties.contains_key("bootstrap.servers");
-
+        let mut configs = self.read_configs(profile.as_deref(), terminal)?;
         if !has_own_brokers {
             self.check_file_against_environment(&configs, terminal)?;
         }
 
-        // OTTLA_BROKERS must not redirect a command that names its profile.
-        let is_on_command_line =
-            self.origins.profile == Origin::CommandLine || self.overrides_brokers();
-        let origin = if is_on_command_line { Origin::CommandLine } else { Origin::Environment };
-        if let Some(brokers) = configs.properties.remove("bootstrap.servers")
-            && self.origins.brokers < origin
-        {
-            brokers.trim().clone_into(&mut self.brokers);
-            self.brokers_given |= is_on_command_line || profile.is_some();
+        if let Some(brokers) = configs.properties.remove("bootstrap.servers") {
+            self.apply_configured_brokers(&brokers, profile.is_some());
         }
         self.brokers = brokers::with_default_ports(&self.brokers);
         self.configs = configs;
 
+        // Such a command may never use the default brokers, so they are not checked here.
         if has_own_brokers {
             return Ok(());
         }
@@ -176,6 +153,49 @@ impl ConnectionArgs {
             ));
         }
         Ok(())
+    }
+
+    /// Reads the config file, if any, and applies `-X` to it. `profile` is set if the file is that profile's.
+    fn read_configs(
+        &self,
+        profile: Option<&str>,
+        terminal: Terminal,
+    ) -> Result<ClientConfigs, Failure> {
+        let mut configs = ClientConfigs::default();
+        if let Some(path) = &self.command_config {
+            configs.source = path.display().to_string();
+            configs.hint = Some(match profile {
+                Some(name) => format!("Change the profile with `ottla profile set {name}`."),
+                None => format!(
+                    "{} was specified by --command-config or OTTLA_CLIENT_CONFIG.",
+                    path.display()
+                ),
+            });
+            configs.add_file(path, profile.is_some(), terminal)?;
+        }
+
+        configs.add_overrides(&self.properties)?;
+        configs.resolve()?;
+        configs.warn_if_unused(terminal);
+
+        configs.lacks_brokers =
+            self.command_config.is_some() && !configs.properties.contains_key("bootstrap.servers");
+        Ok(configs)
+    }
+
+    /// Uses the configs' `bootstrap.servers`, unless `-b` or `OTTLA_BROKERS` takes precedence.
+    fn apply_configured_brokers(&mut self, brokers: &str, has_profile: bool) {
+        // OTTLA_BROKERS must not redirect a command that names its profile.
+        let is_on_command_line =
+            self.origins.profile == Origin::CommandLine || self.overrides_brokers();
+        let configs_origin =
+            if is_on_command_line { Origin::CommandLine } else { Origin::Environment };
+        if self.origins.brokers >= configs_origin {
+            return;
+        }
+
+        brokers.trim().clone_into(&mut self.brokers);
+        self.brokers_given |= is_on_command_line || has_profile;
     }
 
     /// Call it after [`Self::load_configs`] if the command's other arguments name no cluster after all.

@@ -39,6 +39,7 @@ pub(crate) fn build_settings(args: &ConnectionArgs) -> Result<Settings, Failure>
     })?;
 
     let mut properties = args.configs.properties.clone();
+    // A value from the environment, or a default, only fills in a missing config.
     let mut set = |key: &str, value: String, origin: Origin| {
         if origin == Origin::CommandLine || !properties.contains_key(key) {
             properties.insert(key.to_owned(), value);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ottla_client::Admin;
 use ottla_metadata::controller::BrokerMode;
-use ottla_planner::{Cluster, Goal, Obstacle};
+use ottla_planner::{Cluster, Goal, Obstacle, Plan};
 use ottla_types::{ErrorCode, NodeId};
 
 use super::cordon::set_cordon;
@@ -35,6 +35,7 @@ pub async fn drain(
         if !cluster.brokers.contains_key(id) {
             return Err(not_registered(*id));
         }
+        // A broker with a hidden topic only seems empty.
         if hidden_topic.is_none() {
             reporter.info(&format!("broker {id} has no replicas"));
         }
@@ -42,13 +43,7 @@ pub async fn drain(
 
     let goal = Goal::Drain(leaving.clone());
     let mut plan = ottla_planner::plan(&cluster, &goal);
-    // An impossible drain changes nothing. Offline partitions must not keep the others from regaining their replicas.
-    let is_impossible = plan.blocked.iter().any(|(_, obstacle)| *obstacle != Obstacle::NoLeader);
-    if let Some(failure) = blocked_failure(&cluster, &plan)
-        && is_impossible
-    {
-        return Err(failure);
-    }
+    reject_impossible_drain(&cluster, &plan)?;
 
     let mut execution = Execution::new(admin, options, reporter);
     if !options.dry_run {
@@ -65,7 +60,9 @@ pub async fn drain(
             if !plan.moves.is_empty() {
                 continue;
             }
-            // Even an empty plan supersedes the outdated moves, which would otherwise count as failures.
+
+            // Nothing is left to move. Run the empty plan all the same: it supersedes the outdated moves, which would
+            // otherwise count as failures.
             execution.run(&cluster, &plan, observer).await?;
         }
 
@@ -78,6 +75,16 @@ pub async fn drain(
     let failure = Failure::new(Exit::Failed, message)
         .with_hint("Check `ottla cluster health`, and run the command again.");
     Ok(execution.finish(Some(failure)).await)
+}
+
+/// Fails, before anything is changed, if a partition that has a leader cannot be reassigned. Offline partitions must not
+/// keep the others from regaining their replicas.
+fn reject_impossible_drain(cluster: &Cluster, plan: &Plan) -> Result<(), Failure> {
+    let is_impossible = plan.blocked.iter().any(|(_, obstacle)| *obstacle != Obstacle::NoLeader);
+    if is_impossible && let Some(failure) = blocked_failure(cluster, plan) {
+        return Err(failure);
+    }
+    Ok(())
 }
 
 fn has_replicas(cluster: &Cluster, id: NodeId) -> bool {
@@ -133,13 +140,14 @@ async fn mark_as_draining(
         return Ok(ids);
     }
 
-    let has_state = match set_mode(admin, BrokerMode::Draining, &ids, true).await {
+    // If the cluster has no draining state, or the user may not set it, the brokers are cordoned instead.
+    let is_state_set = match set_mode(admin, BrokerMode::Draining, &ids, true).await {
         Err(failure) if failure.exit == Exit::Denied => false,
         result => result?,
     };
 
     for id in &ids {
-        let marked = if has_state {
+        let marked = if is_state_set {
             Ok("draining")
         } else {
             set_cordon(admin, cluster, *id, true).await.map(|()| "cordoned")

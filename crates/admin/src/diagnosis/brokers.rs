@@ -158,14 +158,16 @@ fn advice_for_one_stopped(observed: &Observations, id: NodeId) -> &'static str {
 
 /// Finds brokers that have replicas but are not listed. Kafka before 4.0 does not list fenced brokers.
 fn check_unregistered(observed: &Observations, causes: &mut Causes) {
-    let (running, ids): (BTreeSet<_>, BTreeSet<_>) = observed
+    const MISSING: Problem = Problem { check: check::BROKERS, name: "missing_brokers" };
+
+    let (running, down): (BTreeSet<_>, BTreeSet<_>) = observed
         .unlisted_brokers()
         .into_iter()
         .partition(|id| observed.still_fetching.contains(id));
 
     if !running.is_empty() {
         let finding = Finding::new(
-            Problem { check: check::BROKERS, name: "missing_brokers" },
+            MISSING,
             Severity::Warning,
             format!(
                 "{} running, but not listed on this listener",
@@ -176,20 +178,19 @@ fn check_unregistered(observed: &Observations, causes: &mut Causes) {
         );
         causes.add_cause(finding.naming(&running), running);
     }
-    if ids.is_empty() {
-        return;
-    }
 
-    let finding = Finding::new(
-        Problem { check: check::BROKERS, name: "missing_brokers" },
-        Severity::Warning,
-        format!("{} down or unregistered", format_subject("broker", &ids)),
-        for_each(
-            &ids,
-            "Start the broker. If it is permanently lost, reassign its replicas with `ottla partition move`.",
-        ),
-    );
-    causes.add_cause(finding.naming(&ids), ids);
+    if !down.is_empty() {
+        let finding = Finding::new(
+            MISSING,
+            Severity::Warning,
+            format!("{} down or unregistered", format_subject("broker", &down)),
+            for_each(
+                &down,
+                "Start the broker. If it is permanently lost, reassign its replicas with `ottla partition move`.",
+            ),
+        );
+        causes.add_cause(finding.naming(&down), down);
+    }
 }
 
 /// Finds the live brokers that advertise the same address, and returns them.
@@ -259,42 +260,54 @@ fn check_unreachable(observed: &Observations, causes: &mut Causes) {
     }
     let attempts = abbreviate_list(&attempts);
 
+    let are_running = ids.is_subset(&observed.still_fetching);
     // Without a serving broker, the bootstrap broker is among them, and it has just responded at another address.
-    let is_address_wrong = ids.is_subset(&observed.still_fetching)
-        || !observed.brokers.iter().any(BrokerObservation::is_serving);
-    let subject = format_subject("broker", &ids);
+    let includes_bootstrap = !observed.brokers.iter().any(BrokerObservation::is_serving);
 
-    let finding = if is_address_wrong {
-        let detail = format!("{subject} not reachable at the advertised address ({attempts})");
-        let mut brokers = observed.brokers.iter().filter(|it| ids.contains(&it.node.id));
-        let may_listen = brokers.any(|it| matches!(it.contact, Contact::Silent | Contact::Closes));
-
-        let advice = if may_listen {
-            "The broker is running. Either its advertised.listeners is wrong for this machine, a firewall or proxy blocks \
-             that address, or it has reached its limit of open files or connections, which its log would say."
-                .to_owned()
-        } else {
-            format!(
-                "Clients use a bootstrap address only to discover the advertised ones. {ADDRESS_ADVICE}"
-            )
-        };
-        Finding::new(WRONG_ADDRESS, Severity::Failed, detail, advice)
+    if are_running || includes_bootstrap {
+        // A wrong address explains no fault within the cluster, so it affects no broker.
+        let finding = wrong_address_finding(observed, &ids, &attempts);
+        causes.add_cause(finding.naming(&ids), BTreeSet::new());
     } else {
-        let advice = match observed.quorum {
-            QuorumState::Leaderless(_) => {
-                "Start the broker. If it is running, the brokers that do respond are cut off from it: check the network. \
-                 Without an active controller, no broker is fenced, and no partition gets a new leader."
-            }
-            _ => {
-                "If it has just stopped, the controller fences it within seconds. If this lasts, check that its \
-                 advertised.listeners can be reached from this machine."
-            }
-        };
-        let detail = format!("{subject} down or unreachable ({attempts})");
-        Finding::new(UNREACHABLE, Severity::Failed, detail, for_each(&ids, advice))
-    };
+        let finding = unreachable_finding(observed, &ids, &attempts);
+        causes.add_cause(finding.naming(&ids), ids);
+    }
+}
 
-    // A wrong address explains no fault within the cluster.
-    let affected = if is_address_wrong { BTreeSet::new() } else { ids.clone() };
-    causes.add_cause(finding.naming(&ids), affected);
+fn wrong_address_finding(
+    observed: &Observations,
+    ids: &BTreeSet<NodeId>,
+    attempts: &str,
+) -> Finding {
+    let subject = format_subject("broker", ids);
+    let detail = format!("{subject} not reachable at the advertised address ({attempts})");
+    let mut brokers = observed.brokers.iter().filter(|it| ids.contains(&it.node.id));
+    let may_listen = brokers.any(|it| matches!(it.contact, Contact::Silent | Contact::Closes));
+
+    let advice = if may_listen {
+        "The broker is running. Either its advertised.listeners is wrong for this machine, a firewall or proxy blocks \
+         that address, or it has reached its limit of open files or connections, which its log would say."
+            .to_owned()
+    } else {
+        format!(
+            "Clients use a bootstrap address only to discover the advertised ones. {ADDRESS_ADVICE}"
+        )
+    };
+    Finding::new(WRONG_ADDRESS, Severity::Failed, detail, advice)
+}
+
+fn unreachable_finding(observed: &Observations, ids: &BTreeSet<NodeId>, attempts: &str) -> Finding {
+    let subject = format_subject("broker", ids);
+    let advice = match observed.quorum {
+        QuorumState::Leaderless(_) => {
+            "Start the broker. If it is running, the brokers that do respond are cut off from it: check the network. \
+             Without an active controller, no broker is fenced, and no partition gets a new leader."
+        }
+        _ => {
+            "If it has just stopped, the controller fences it within seconds. If this lasts, check that its \
+             advertised.listeners can be reached from this machine."
+        }
+    };
+    let detail = format!("{subject} down or unreachable ({attempts})");
+    Finding::new(UNREACHABLE, Severity::Failed, detail, for_each(ids, advice))
 }

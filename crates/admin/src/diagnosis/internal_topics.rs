@@ -127,46 +127,22 @@ fn too_few_brokers(observed: &Observations, features: &[&Feature], replicas: usi
 pub(super) fn check(observed: &Observations, causes: &mut Causes) {
     let obstacles = obstacles(observed);
     let unlisted = Vec::from_iter(observed.unlisted_brokers());
-    // A lack of brokers for share groups alone does not make a cluster unhealthy, so it must not hide another finding.
-    let lacks_brokers = obstacles.iter().any(|(obstacle, features)| {
-        matches!(obstacle, Obstacle::Replicas(_)) && !is_only_share_groups(features)
-    });
 
-    for (obstacle, features) in obstacles {
-        match obstacle {
+    for (obstacle, features) in &obstacles {
+        match *obstacle {
             Obstacle::Replicas(replicas) => {
-                let mut finding = too_few_brokers(observed, &features, replicas);
-                let mut cause = None;
-
-                // A lower replication factor is the wrong remedy for a broker that can return.
-                if observed.lists_fenced && replicas <= placeable_brokers(observed) + unlisted.len()
-                {
-                    cause = causes.find(&unlisted);
-                    UNLISTED_ADVICE.clone_into(&mut finding.advice);
-                } else if is_only_share_groups(&features) {
-                    finding.problem = NO_SHARE_GROUPS;
-                }
-                causes.add(cause, finding);
+                add_too_few_brokers(observed, features, replicas, &unlisted, causes)
             }
-            Obstacle::MinIsr => {
-                let names = join_with_and(&Vec::from_iter(features.iter().map(|it| it.name)));
-                let fenced = observed.brokers.iter().filter(|it| it.node.fenced);
-                let down = fenced.map(|it| it.node.id).chain(unlisted.iter().copied());
-                let cause = causes.find(&Vec::from_iter(down));
-
-                let finding = Finding::new(
-                    Problem { check: check::INTERNAL_TOPICS, name: "too_few_live_brokers" },
-                    Severity::Failed,
-                    format!("{names} cannot be used"),
-                    "A new topic would have fewer in-sync replicas than its minimum.",
-                );
-                causes.add(cause, finding);
-            }
+            Obstacle::MinIsr => add_too_few_live_brokers(observed, features, &unlisted, causes),
         }
     }
 
+    // A lack of brokers for share groups alone does not make a cluster unhealthy, so it must not hide another finding.
+    let has_reported_lack = obstacles.iter().any(|(obstacle, features)| {
+        matches!(obstacle, Obstacle::Replicas(_)) && !is_only_share_groups(features)
+    });
     if let Ok(Some(reason)) = &observed.default_replicas_rejection
-        && !lacks_brokers
+        && !has_reported_lack
     {
         let detail = format!("automatic topic creation will not work: {reason}");
         let advice =
@@ -174,6 +150,50 @@ pub(super) fn check(observed: &Observations, causes: &mut Causes) {
         let cause = causes.find(&unlisted);
         causes.add(cause, Finding::new(TOO_FEW_BROKERS, Severity::Failed, detail, advice));
     }
+}
+
+fn add_too_few_brokers(
+    observed: &Observations,
+    features: &[&Feature],
+    replicas: usize,
+    unlisted: &[NodeId],
+    causes: &mut Causes,
+) {
+    let mut finding = too_few_brokers(observed, features, replicas);
+
+    // A lower replication factor is the wrong remedy for a broker that can return.
+    let unlisted_would_suffice =
+        observed.lists_fenced && replicas <= placeable_brokers(observed) + unlisted.len();
+    if unlisted_would_suffice {
+        UNLISTED_ADVICE.clone_into(&mut finding.advice);
+        let cause = causes.find(unlisted);
+        return causes.add(cause, finding);
+    }
+
+    if is_only_share_groups(features) {
+        finding.problem = NO_SHARE_GROUPS;
+    }
+    causes.add(None, finding);
+}
+
+fn add_too_few_live_brokers(
+    observed: &Observations,
+    features: &[&Feature],
+    unlisted: &[NodeId],
+    causes: &mut Causes,
+) {
+    let fenced = observed.brokers.iter().filter(|it| it.node.fenced);
+    let down = fenced.map(|it| it.node.id).chain(unlisted.iter().copied());
+    let cause = causes.find(&Vec::from_iter(down));
+
+    let names = join_with_and(&Vec::from_iter(features.iter().map(|it| it.name)));
+    let finding = Finding::new(
+        Problem { check: check::INTERNAL_TOPICS, name: "too_few_live_brokers" },
+        Severity::Failed,
+        format!("{names} cannot be used"),
+        "A new topic would have fewer in-sync replicas than its minimum.",
+    );
+    causes.add(cause, finding);
 }
 
 fn is_only_share_groups(features: &[&Feature]) -> bool {

@@ -115,9 +115,10 @@ fn check_voters(observed: &Observations, quorum: &QuorumDescription, causes: &mu
     );
     let finding = Finding::new(LAGGING, Severity::Warning, detail, advice);
 
-    // A dedicated controller must not be hidden under the fault of another node.
-    let found = BTreeSet::from_iter(ids.iter().map(|id| causes.find(&[*id])));
-    let cause = found.first().copied().flatten();
+    // This is a symptom only if every voter has a cause: a dedicated controller must not be hidden under the fault of
+    // another node.
+    let voter_causes: Option<Vec<_>> = ids.iter().map(|id| causes.find(&[*id])).collect();
+    let cause = voter_causes.and_then(|indexes| indexes.into_iter().min());
     causes.add(cause, finding.naming(&ids));
 }
 

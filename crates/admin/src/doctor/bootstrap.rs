@@ -41,22 +41,24 @@ async fn explain_connection_error(
         return report.add_error("bootstrap", error);
     }
 
-    let before = report.findings.len();
+    let findings_before = report.findings.len();
     let mut is_running = false;
     for address in &admin.client().options().bootstrap {
-        if readiness::check(Some(address), local, report).await
-            || machine::check_lack_of_files(address, report).await
-        {
+        // Each check returns true, and adds a finding, only for a process that is running.
+        let is_explained = readiness::check(Some(address), local, report).await
+            || machine::check_lack_of_files(address, report).await;
+        if is_explained {
             is_running = true;
         } else {
             endpoint::check(address, is_tls_failure(error), report).await;
         }
     }
 
-    if report.findings.len() == before {
-        report.add_error("bootstrap", error);
-    } else {
+    let has_found_cause = report.findings.len() != findings_before;
+    if has_found_cause {
         report.add("bootstrap", Verdict::Failed, error.to_string()).is_symptom = true;
+    } else {
+        report.add_error("bootstrap", error);
     }
 
     if let Some(node) = local

@@ -155,7 +155,9 @@ fn check_validity(
     let days = certificate.days_left(now);
 
     if days < 0 {
-        let detail = format!("{subject} expired {} ago", pluralize(-days - 1, "day"));
+        // `days` is rounded down, so it is -1 during the first day after the expiry.
+        let days_ago = -days - 1;
+        let detail = format!("{subject} expired {} ago", pluralize(days_ago, "day"));
         report.add_with_advice(
             CHECK,
             Verdict::Failed,

@@ -22,7 +22,9 @@ pub(super) async fn check(node: &LocalNode, report: &mut Report) {
 
     let addresses = node.controller_addresses();
     let responses = join_all(addresses.iter().map(|it| ask_cluster_id(node, it))).await;
-    if responses.iter().flatten().flatten().any(|id| id == own_id) {
+    let reaches_own_cluster =
+        responses.iter().any(|response| matches!(response, Some(Ok(id)) if id == own_id));
+    if reaches_own_cluster {
         return;
     }
 

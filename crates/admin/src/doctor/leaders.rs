@@ -22,19 +22,7 @@ pub(super) async fn check(
 ) {
     const CHECK: &str = "partitions";
 
-    let topics = metadata.topics.iter().filter_map(|topic| {
-        let led = topic.partitions.iter().filter(|partition| partition.leader == Some(node.id));
-        let partitions = Vec::from_iter(led.map(|partition| ListOffsetsPartition {
-            partition_index: partition.index.to_wire(),
-            timestamp: EARLIEST_TIMESTAMP,
-            ..Default::default()
-        }));
-        let name = Str::from(topic.name.as_str());
-        (!partitions.is_empty()).then_some(ListOffsetsTopic { name, partitions })
-    });
-    let request =
-        ListOffsetsRequest { replica_id: -1, topics: topics.collect(), ..Default::default() };
-
+    let request = log_start_request(node, metadata);
     let exchange = async { admin.client().connect_to_broker(node.id).await?.send(&request).await };
     let response = match exchange.await {
         Ok(response) => response,
@@ -62,4 +50,20 @@ pub(super) async fn check(
         "Check the broker's log for the cause. If it ran out of disk space or file descriptors, the broker \
          recovers automatically once they are available.",
     );
+}
+
+/// A request for the log start offsets of all partitions that `node` leads.
+fn log_start_request(node: &Node, metadata: &ClusterMetadata) -> ListOffsetsRequest {
+    let topics = metadata.topics.iter().filter_map(|topic| {
+        let led = topic.partitions.iter().filter(|partition| partition.leader == Some(node.id));
+        let partitions = Vec::from_iter(led.map(|partition| ListOffsetsPartition {
+            partition_index: partition.index.to_wire(),
+            timestamp: EARLIEST_TIMESTAMP,
+            ..Default::default()
+        }));
+        let name = Str::from(topic.name.as_str());
+        (!partitions.is_empty()).then_some(ListOffsetsTopic { name, partitions })
+    });
+
+    ListOffsetsRequest { replica_id: -1, topics: topics.collect(), ..Default::default() }
 }

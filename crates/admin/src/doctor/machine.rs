@@ -15,13 +15,12 @@ pub(super) fn check_clock(
     report: &mut Report,
 ) {
     let leader = quorum.voters.iter().find(|voter| Some(voter.id) == quorum.leader);
-    let Some((id, remote_time)) = leader.and_then(|voter| Some((voter.id, voter.last_caught_up?)))
-    else {
+    let leader_clock = leader.and_then(|voter| Some((voter.id, voter.last_caught_up?)));
+    let Some((id, Timestamp(remote_time))) = leader_clock else {
         report.add("clock", Verdict::Skipped, "the leader does not report its clock");
         return;
     };
 
-    let Timestamp(remote_time) = remote_time;
     let (verdict, ahead_ms) =
         clock_skew_verdict(to_epoch_millis(sent_at), remote_time, to_epoch_millis(received_at));
     if verdict == Verdict::Ok {

@@ -182,6 +182,7 @@ impl LocalNode {
                 Ok(None) => {
                     report.add("port", Verdict::Ok, format!("{port} for {purpose} is free"));
                 }
+                // The node itself holds the port.
                 Ok(Some(holder)) if own.is_some() && holder.process == own => {}
                 Ok(Some(_)) => {
                     let detail = format!("{port} for {purpose} is in use");

@@ -54,6 +54,7 @@ async fn fetch_report(admin: &Admin, id: &str) -> Result<GroupReport, Failure> {
         offsets.push(row);
     }
 
+    // Only a streams group has threads: one for each member, in the same order.
     let members = group.members.iter().enumerate();
     Ok(GroupReport {
         group: group.id.clone(),
@@ -63,6 +64,7 @@ async fn fetch_report(admin: &Admin, id: &str) -> Result<GroupReport, Failure> {
         coordinator: group.coordinator.id.0,
         members: members.map(|(at, member)| member_row(member, threads.get(at))).collect(),
         in_flight,
+        // The total is unknown if the lag of any partition is.
         total_lag: if offsets.is_empty() { None } else { offsets.iter().map(|row| row.lag).sum() },
         known_lag: offsets.iter().filter_map(|row| row.lag).sum(),
         offsets,

@@ -51,7 +51,8 @@ impl OfflinePartition {
             delete_retention: options.delete_retention,
             ..LogConfig::default()
         };
-        let (mut log, _) = self.recover(self.recovery_point(), false, config)?;
+        let accept_corruption = false;
+        let (mut log, _) = self.recover(self.recovery_point(), accept_corruption, config)?;
         log.flush().map_err(log_error_to_failure)?;
         let before = log.size_bytes();
 
@@ -61,12 +62,12 @@ impl OfflinePartition {
             None => log.end_offset(),
         };
         let from = self.read_checkpoint(Checkpoint::CleanerOffsets)?;
-        let cleaned =
+        let result =
             run_compaction_passes(&mut log, from, committed, options.offset_map_bytes, reporter);
 
         // Segments compacted before an error are kept, so close the log even on failure.
         let end = self.close(&mut log)?;
-        let (cleaned_to, invalid_records) = cleaned?;
+        let CompactionProgress { cleaned_to, records_without_key } = result?;
         if let Some(cleaned_to) = cleaned_to {
             self.write_checkpoint(Checkpoint::CleanerOffsets, cleaned_to)?;
         }
@@ -77,22 +78,28 @@ impl OfflinePartition {
             cleaned_to: cleaned_to.map(|offset| offset.0),
             bytes_before: before as u64,
             bytes_after: log.size_bytes() as u64,
-            records_without_key: invalid_records,
+            records_without_key,
         })
     }
 }
 
-/// Compacts until no dirty records are left, in several passes if the keys do not fit in the offset map. Returns the
-/// offset compacted up to (`None` if there was nothing to do), and the number of records removed for having no key.
+/// What the passes have achieved.
+#[derive(Default)]
+struct CompactionProgress {
+    /// The offset compacted up to; `None` if there was nothing to do.
+    cleaned_to: Option<Offset>,
+    records_without_key: u64,
+}
+
+/// Compacts until no dirty records are left, in several passes if the keys do not fit in the offset map.
 fn run_compaction_passes(
     log: &mut PartitionLog<FsStorage>,
-    mut from: Option<Offset>,
+    checkpoint: Option<Offset>,
     committed: Offset,
     memory: usize,
     reporter: &dyn Reporter,
-) -> Result<(Option<Offset>, u64), Failure> {
-    let mut cleaned_up_to = None;
-    let mut invalid = 0;
+) -> Result<CompactionProgress, Failure> {
+    let mut done = CompactionProgress::default();
 
     // Each segment is read twice: once to build the offset map, and once to clean it.
     let progress = reporter.start(Task::ReadBytes, 2 * log.size_bytes() as u64);
@@ -102,6 +109,7 @@ fn run_compaction_passes(
     };
 
     loop {
+        let from = done.cleaned_to.or(checkpoint);
         let cleanable = log.cleanable(from, committed, now()).map_err(log_error_to_failure)?;
         let Some(mut job) =
             log.prepare_compaction(cleanable, now()).map_err(log_error_to_failure)?
@@ -117,17 +125,16 @@ fn run_compaction_passes(
             log.complete_compaction(cleaned).map_err(compaction_failure)?.remove()?;
         }
 
-        invalid += job.stats().invalid_records;
-        let reached = Some(job.cleaned_to());
-        if reached == from {
+        done.records_without_key += job.stats().invalid_records;
+        let has_advanced = from != Some(job.cleaned_to());
+        if !has_advanced {
             break;
         }
-        from = reached;
-        cleaned_up_to = reached;
+        done.cleaned_to = Some(job.cleaned_to());
     }
 
     progress.finish();
-    Ok((cleaned_up_to, invalid))
+    Ok(done)
 }
 
 fn log_error_to_failure(error: LogError) -> Failure {

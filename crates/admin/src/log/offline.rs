@@ -53,7 +53,9 @@ impl<S: Storage> OfflinePartition<S> {
         let directory = LogDirectory::open(Arc::new(storage), parent)?;
         let entries = directory.storage().list(&dir).map_err(to_failure)?;
         let journalled = entries.iter().any(|entry| entry.name.ends_with(INCARNATION_SUFFIX));
-        if journalled && directory.meta().is_none() && directory.replay_summary().is_none() {
+        let is_in_log_directory =
+            directory.meta().is_some() || directory.replay_summary().is_some();
+        if journalled && !is_in_log_directory {
             let message =
                 format!("records of {partition} may still be in a log directory's journal");
             return Err(Failure::new(Exit::Conflict, message).with_hint(

@@ -83,18 +83,17 @@ impl OfflinePartition {
         drop(log);
 
         if !verified.findings.is_empty() {
-            let verified = verify_partition(self, reporter)?;
-            if verified.lost_from().is_some() {
+            let after_recovery = verify_partition(self, reporter)?;
+            if after_recovery.lost_from().is_some() {
                 let message = format!("{} is still corrupt", self.partition);
                 let failure = Failure::new(Exit::Unhealthy, message)
                     .with_hint("Restore the partition from another replica or a backup.");
-                return Ok(self.corrupt_outcome(&verified, failure));
+                return Ok(self.corrupt_outcome(&after_recovery, failure));
             }
 
-            // Recovery rebuilt only the indexes after the recovery point; if problems remain, recover from offset 0.
-            if !verified.findings.is_empty() {
-                let (mut log, _) = self.recover(Offset::ZERO, false, LogConfig::default())?;
-                self.close(&mut log)?;
+            // Recovery rebuilt only the indexes after the recovery point.
+            if !after_recovery.findings.is_empty() {
+                self.recover_whole_log()?;
             }
         }
 
@@ -113,6 +112,13 @@ impl OfflinePartition {
         }
 
         Ok(RepairOutcome::Repaired(RepairReport::new(self, end, &report)))
+    }
+
+    fn recover_whole_log(&self) -> Result<(), Failure> {
+        let accept_corruption = false;
+        let (mut log, _) = self.recover(Offset::ZERO, accept_corruption, LogConfig::default())?;
+        self.close(&mut log)?;
+        Ok(())
     }
 
     /// Rebuilds all indexes from the record batches, unless those are corrupt.

@@ -30,14 +30,14 @@ pub fn verify_directories(
 
     for dir in dirs {
         let dir = std::path::absolute(dir)?;
-        let own_bytes = segment_bytes(&dir).map_err(|error| io_failure(&dir, error))?;
-
-        let log_dir = if own_bytes.is_some() { dir.parent() } else { Some(dir.as_path()) };
-        are_journals_replayed &= replay_journal_or_warn(&storage, log_dir, reporter);
-
-        match own_bytes {
-            Some(bytes) => partitions.push((dir, bytes)),
-            None => partitions.extend(find_partitions(&dir)?),
+        // Only a partition directory has segments of its own.
+        let partition_bytes = segment_bytes(&dir).map_err(|error| io_failure(&dir, error))?;
+        if let Some(bytes) = partition_bytes {
+            are_journals_replayed &= replay_journal_or_warn(&storage, dir.parent(), reporter);
+            partitions.push((dir, bytes));
+        } else {
+            are_journals_replayed &= replay_journal_or_warn(&storage, Some(&dir), reporter);
+            partitions.extend(find_partitions(&dir)?);
         }
     }
 
@@ -55,14 +55,17 @@ pub fn verify_directories(
         let verified = verify_unflushed(&*storage, dir, point, &mut on_progress)
             .map_err(|error| io_failure(dir, error))?;
 
-        // A copy outside a log directory lacks the clean-shutdown marker too, but shows no crash.
-        let is_unclean = point.is_some() && dir.with_file_name(META_PROPERTIES_FILE).exists();
         let mut report = PartitionReport::new(dir, &verified);
 
-        // A power loss tears the uncommitted records of every partition that was being synced.
-        if let [finding] = verified.findings.as_slice()
-            && is_unclean
+        // There is a recovery point only without the clean-shutdown marker. A copy outside a log directory lacks the marker
+        // too, but shows no crash.
+        let has_crashed = point.is_some() && dir.with_file_name(META_PROPERTIES_FILE).exists();
+
+        // An incomplete last batch is no corruption then: a power loss tears the uncommitted records of every partition that
+        // was being synced.
+        if has_crashed
             && are_journals_replayed
+            && let [finding] = verified.findings.as_slice()
             && is_incomplete_batch(&storage, finding).map_err(|error| io_failure(dir, error))?
         {
             report.corrupt = false;

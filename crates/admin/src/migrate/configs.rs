@@ -108,27 +108,20 @@ pub(super) fn check_kafka_node(id: u32, configs: &Configs, found: &mut Obstacles
         Err(rejected) => (rejected.problems, rejected.notices),
     };
 
-    let mut is_incomplete = false;
+    let mut has_doubtful_error = false;
     for text in problems.iter().map(|problem| problem.error.to_string()) {
         if may_lack_hidden_value(&text, &hidden) {
-            is_incomplete = true;
+            has_doubtful_error = true;
         } else {
             found.add_for_node(REJECTED, text, id);
         }
     }
 
-    let dormant =
-        Vec::from_iter(configs.keys().map(String::as_str).filter(|key| key.starts_with("ottla.")));
-    if !dormant.is_empty() {
-        found.add_for_node(
-            OTTLA_CONFIG,
-            format!("these take effect with Ottla: {}", dormant.join(", ")),
-            id,
-        );
-    }
+    check_dormant_configs(id, configs, found);
 
+    // An error that a hidden value may explain is reported here instead. Ottla's configs were listed as dormant.
     let unchecked = Vec::from_iter(hidden.into_iter().filter(|key| !key.starts_with("ottla.")));
-    if is_incomplete || !unchecked.is_empty() {
+    if has_doubtful_error || !unchecked.is_empty() {
         let names =
             if unchecked.is_empty() { "JAAS files".to_owned() } else { unchecked.join(", ") };
         found.add_for_node(HIDDEN, format!("not checked, because Kafka hides them: {names}"), id);
@@ -142,6 +135,19 @@ pub(super) fn check_kafka_node(id: u32, configs: &Configs, found: &mut Obstacles
 
     check_ignored_plugins(id, configs, found);
     check_configs_without_effect(id, &notices, found);
+}
+
+/// Reports Ottla's own configs, which Kafka ignores.
+fn check_dormant_configs(id: u32, configs: &Configs, found: &mut Obstacles) {
+    let dormant =
+        Vec::from_iter(configs.keys().map(String::as_str).filter(|key| key.starts_with("ottla.")));
+    if !dormant.is_empty() {
+        found.add_for_node(
+            OTTLA_CONFIG,
+            format!("these take effect with Ottla: {}", dormant.join(", ")),
+            id,
+        );
+    }
 }
 
 fn check_ignored_plugins(id: u32, configs: &Configs, found: &mut Obstacles) {

@@ -85,28 +85,32 @@ pub async fn plan(inspector: &ClusterInspector<'_>) -> Result<Plan, Failure> {
 pub(super) fn steps(inventory: &Inventory, target: Software) -> Vec<Step> {
     let voters = || inventory.nodes.iter().filter(|it| it.node.is_voter);
     let total = voters().count();
+    let majority = total / 2 + 1;
     let mut replaced = voters().filter(|it| it.runs(target)).count();
 
     let mut steps = Vec::new();
     for node in inventory.steps(target) {
-        let mut effects = Vec::from_iter(
-            node.is_broker.then_some("its partitions lack a replica until it has caught up"),
-        );
-        replaced += usize::from(node.is_voter);
-        if node.is_voter && replaced == total / 2 + 1 {
-            effects.push(match target {
-                Software::Ottla => {
-                    "no controller until Ottla has started; Ottla then leads the quorum"
-                }
-                Software::Kafka => {
-                    "no controller until Kafka has started; Kafka then leads the quorum"
-                }
-            });
+        let mut effects = Vec::new();
+        if node.is_broker {
+            effects.push("its partitions lack a replica until it has caught up");
         }
+
         if node.is_voter {
-            effects.push(match replaced == total {
-                true => "the quorum regains its fault tolerance",
-                false => "the quorum is mixed, and tolerates fewer failures",
+            replaced += 1;
+            if replaced == majority {
+                effects.push(match target {
+                    Software::Ottla => {
+                        "no controller until Ottla has started; Ottla then leads the quorum"
+                    }
+                    Software::Kafka => {
+                        "no controller until Kafka has started; Kafka then leads the quorum"
+                    }
+                });
+            }
+            effects.push(if replaced == total {
+                "the quorum regains its fault tolerance"
+            } else {
+                "the quorum is mixed, and tolerates fewer failures"
             });
         }
 

@@ -57,39 +57,68 @@ pub async fn status(
 }
 
 pub(super) fn summarize(inventory: &Inventory, state: &State, options: &StateOptions) -> Status {
-    let mut back_blockers = obstacles::to_kafka(inventory, state.kafka_features(options).as_ref());
-    back_blockers.retain(|it| {
-        it.severity == Severity::Blocker && !inventory.steps(Software::Kafka).is_empty()
-    });
-    // `back` first starts the node of an interrupted step.
-    back_blockers.retain(|it| state.pending.is_none_or(|step| !it.is_outage_of(step.node)));
-
-    let software = |it: &InspectedNode| it.report.as_ref().ok().map(|report| report.software);
-    let leader = inventory.nodes.iter().find(|it| it.node.is_quorum_leader).and_then(software);
-    let is_mixed = |has_role: fn(&InspectedNode) -> bool| {
-        let runs = |software| inventory.nodes.iter().any(|it| has_role(it) && it.runs(software));
-        runs(Software::Kafka) && runs(Software::Ottla)
-    };
+    let leader = inventory.nodes.iter().find(|it| it.node.is_quorum_leader);
+    let leader_software = leader.and_then(running_software);
 
     let row = |it: &InspectedNode| NodeRow {
         id: it.node.id.0,
         roles: it.node.roles(),
-        software: software(it),
+        software: running_software(it),
         last_software: state.last_software(it.node.id),
-        quorum_role: it.node.is_voter.then(|| match leader.zip(software(it)) {
-            _ if it.node.is_quorum_leader => "leader",
-            Some((leader, own)) if leader != own => "standby",
-            _ => "voter",
-        }),
+        quorum_role: quorum_role(it, leader_software),
         error: it.report.as_ref().err().cloned(),
     };
 
     Status {
         nodes: inventory.nodes.iter().map(row).collect(),
         pending: state.pending,
-        has_controller: inventory.nodes.iter().any(|it| it.node.is_quorum_leader),
-        mixed_brokers: is_mixed(|it| it.node.is_broker),
-        mixed_quorum: is_mixed(|it| it.node.is_voter),
-        back_blockers,
+        has_controller: leader.is_some(),
+        mixed_brokers: is_mixed(inventory, |it| it.node.is_broker),
+        mixed_quorum: is_mixed(inventory, |it| it.node.is_voter),
+        back_blockers: find_back_blockers(inventory, state, options),
     }
+}
+
+/// `None` if the node does not respond.
+fn running_software(inspected: &InspectedNode) -> Option<Software> {
+    inspected.report.as_ref().ok().map(|report| report.software)
+}
+
+fn quorum_role(
+    inspected: &InspectedNode,
+    leader_software: Option<Software>,
+) -> Option<&'static str> {
+    if !inspected.node.is_voter {
+        return None;
+    }
+    if inspected.node.is_quorum_leader {
+        return Some("leader");
+    }
+
+    match (leader_software, running_software(inspected)) {
+        (Some(leader), Some(own)) if leader != own => Some("standby"),
+        _ => Some("voter"),
+    }
+}
+
+/// Whether some of the nodes with a role run Kafka, and others Ottla.
+fn is_mixed(inventory: &Inventory, has_role: fn(&InspectedNode) -> bool) -> bool {
+    let runs = |software| inventory.nodes.iter().any(|it| has_role(it) && it.runs(software));
+    runs(Software::Kafka) && runs(Software::Ottla)
+}
+
+fn find_back_blockers(
+    inventory: &Inventory,
+    state: &State,
+    options: &StateOptions,
+) -> Vec<Obstacle> {
+    let mut blockers = obstacles::to_kafka(inventory, state.kafka_features(options).as_ref());
+    let has_steps_back = !inventory.steps(Software::Kafka).is_empty();
+    blockers.retain(|it| has_steps_back && it.severity == Severity::Blocker);
+
+    // `back` first starts the node of an interrupted step.
+    if let Some(step) = state.pending {
+        blockers.retain(|it| !it.is_outage_of(step.node));
+    }
+    blockers
 }

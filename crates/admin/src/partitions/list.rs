@@ -56,6 +56,7 @@ pub async fn list_partitions(
     admin.client().metadata(Some(&[]), false).await?;
 
     // This request makes the client leave a broker that is cut off from the controller, and so has stale metadata.
+    // Its failure is fatal only if the filter needs the result.
     let reassignments = match fetch_reassignments(admin).await {
         Err(error) if filter.only_moving => return Err(error.into()),
         listed => listed,
@@ -73,6 +74,7 @@ pub async fn list_partitions(
             }
 
             let mut row = PartitionRow::new(&topic.name, partition, moving);
+            // `None` means unknown, and an empty list that the partition is not being reassigned.
             if reassignments.is_ok() {
                 row.adding = Some(moving.map(|moving| raw_ids(&moving.adding)).unwrap_or_default());
                 row.removing =

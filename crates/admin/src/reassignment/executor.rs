@@ -110,7 +110,8 @@ impl<'a> Executor<'a> {
             let progress = self.scheduler.progress();
             let is_finished =
                 progress.is_finished() || (self.execution.options.no_wait && progress.pending == 0);
-            if is_finished && failing_since.is_none() {
+            let has_step_succeeded = failing_since.is_none();
+            if is_finished && has_step_succeeded {
                 return Ok(());
             }
             observer.update(&describe_progress(progress, total, &note));
@@ -143,6 +144,7 @@ impl<'a> Executor<'a> {
         Ok(cluster)
     }
 
+    /// Throttles the moves that are about to start, and removes the throttled replicas of those that have ended.
     async fn throttle(&self, cluster: &Cluster, actions: &Actions) -> Result<(), ClientError> {
         let Some(rate) = self.execution.rate() else { return Ok(()) };
         if actions.throttle.is_empty() && actions.ended.is_empty() {
@@ -158,20 +160,25 @@ impl<'a> Executor<'a> {
         let current = throttles::fetch(admin, names.map(|it| &it.topic).collect()).await?;
 
         let is_foreign = |name: &TopicPartition| !self.scheduler.contains(name);
+        // Moves that were already running keep their rate, unless the user has chosen one.
         let adopted = match self.execution.options.throttle {
             None => self.adopted_partitions(),
             Some(_) => BTreeSet::new(),
         };
         let has_other_rate = |name: &TopicPartition| is_foreign(name) || adopted.contains(name);
-        let changes = current.apply(&actions.throttle, rate, |traffic| match traffic {
+
+        // A broker has one rate for each kind of traffic. It is never raised while other moves share it.
+        let is_rate_shared = |traffic| match traffic {
             Traffic::Replication => {
                 current.throttles_any(in_use.iter().filter(|it| has_other_rate(it)))
             }
+            // Moves between log directories.
             _ => cluster
                 .partitions
                 .iter()
                 .any(|(name, it)| it.logs.iter().any(|log| log.is_future) && has_other_rate(name)),
-        });
+        };
+        let changes = current.apply(&actions.throttle, rate, is_rate_shared);
 
         // Another client may be about to start the moves that it has listed.
         in_use.extend(current.managed_partitions().into_iter().filter(is_foreign));

@@ -127,6 +127,7 @@ pub async fn check_bucket(
     let suspects = find_suspects(store, &before, &listed, options, &*progress).await?;
     progress.finish();
 
+    // Segments may have been copied or deleted during the check.
     reader.catch_up(admin, reporter).await?;
     let after = &reader.catalog;
     let mut problems = confirm_suspects(suspects, after);

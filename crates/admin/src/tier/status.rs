@@ -50,6 +50,7 @@ pub async fn fetch_status(
     names: &[String],
     reporter: &dyn Reporter,
 ) -> Result<StatusReport, Failure> {
+    // The names are checked before the catalog is read; without names, the catalog selects topics.
     let mut topics = Vec::new();
     for name in names {
         topics.push(require_topic(admin, name).await?);

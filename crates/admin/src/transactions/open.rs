@@ -88,18 +88,19 @@ async fn find_candidates(admin: &Admin, names: &[String]) -> Result<Candidates, 
 
     let mut candidates = Vec::new();
     let mut unchecked = Vec::new();
-    let mut is_outage = false;
+    let mut has_waited_in_vain = false;
     for (topic, results) in have_open_transactions(admin.client(), &topics).await {
         for (index, result) in results {
             let partition = TopicPartition::new(topic.as_str(), index);
             match result {
-                Ok(is_open) => candidates.extend(is_open.then_some(partition)),
+                Ok(true) => candidates.push(partition),
+                Ok(false) => {}
                 // The leader may have just changed. Wait for it, but only once per command.
-                Err(error) if error.is_retriable() && !is_outage => {
+                Err(error) if error.is_retriable() && !has_waited_in_vain => {
                     match admin.partition_producers(&partition).await {
                         Ok(_) => candidates.push(partition),
                         Err(error) => {
-                            is_outage = true;
+                            has_waited_in_vain = true;
                             unchecked.push((partition, Arc::new(error)));
                         }
                     }

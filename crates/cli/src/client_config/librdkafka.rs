@@ -159,58 +159,77 @@ fn convert_tls(properties: &Properties) -> io::Result<Converted> {
     Ok(converted)
 }
 
+/// Builds `sasl.jaas.config` from librdkafka's SASL configs. Returns nothing if there are none to convert.
 fn convert_sasl(properties: &Properties) -> io::Result<Converted> {
-    let get = |key: &str| properties.get(key).map(String::as_str);
-    let [(librdkafka_keys, _), ..] = CREDENTIALS;
-    let has_credentials = librdkafka_keys.iter().any(|key| properties.contains_key(*key));
+    let [(sasl_credential_keys, _), ..] = CREDENTIALS;
+    let has_credentials = sasl_credential_keys.iter().any(|key| properties.contains_key(*key));
     if !has_credentials && properties.contains_key("sasl.jaas.config") {
         return Ok(Vec::new());
     }
-    let require = |key: &str| {
-        get(key).ok_or_else(|| io::Error::other(format!("SASL requires {key}, which is not set")))
-    };
 
-    // librdkafka's default is GSSAPI. With other credentials, an error about the missing mechanism is more helpful.
-    let has_key = |prefix: &str| properties.keys().any(|key| key.starts_with(prefix));
-    let is_kerberos = has_key("sasl.kerberos.") && !has_key("sasl.username");
-    let mechanism =
-        get("sasl.mechanism").map(str::trim).or_else(|| is_kerberos.then_some("GSSAPI"));
-
-    let mut options = Vec::new();
-    let module = match mechanism {
-        Some("GSSAPI") => {
-            options.push(option("serviceName", "kafka"));
-            options.extend(get("sasl.kerberos.principal").map(|it| option("principal", it)));
-            if let Some(keytab) = get("sasl.kerberos.keytab") {
-                options.extend([option("useKeyTab", "true"), option("keyTab", keytab)]);
-            }
-            "Krb5LoginModule"
-        }
+    let mechanism = sasl_mechanism(properties);
+    let (module, options) = match mechanism {
+        Some("GSSAPI") => ("Krb5LoginModule", kerberos_options(properties)),
         // The client reports what is missing, in Java's terms.
         _ if !has_credentials => return Ok(Vec::new()),
-        Some("OAUTHBEARER") => {
-            require("sasl.oauthbearer.token.endpoint.url")?;
-            let extensions = get("sasl.oauthbearer.extensions").unwrap_or_default().split(',');
-            for extension in extensions.filter(|it| !it.trim().is_empty()) {
-                let (name, value) = extension.split_once('=').ok_or_else(|| {
-                    io::Error::other("sasl.oauthbearer.extensions must be a list of key=value")
-                })?;
-                options.push(option(&format!("extension_{}", name.trim()), value));
-            }
-            "OAuthBearerLoginModule"
-        }
-        _ => {
-            options.push(option("username", require("sasl.username")?));
-            options.push(option("password", require("sasl.password")?));
-            require("sasl.mechanism")?;
-            if mechanism == Some("PLAIN") { "PlainLoginModule" } else { "ScramLoginModule" }
-        }
+        Some("OAUTHBEARER") => ("OAuthBearerLoginModule", oauth_options(properties)?),
+        Some("PLAIN") => ("PlainLoginModule", password_options(properties)?),
+        _ => ("ScramLoginModule", password_options(properties)?),
     };
 
     let jaas = format!("{module} required {};", options.join(" "));
     let mut converted = vec![("sasl.jaas.config", jaas)];
     converted.extend(mechanism.map(|name| ("sasl.mechanism", name.to_owned())));
     Ok(converted)
+}
+
+fn sasl_mechanism(properties: &Properties) -> Option<&str> {
+    if let Some(mechanism) = properties.get("sasl.mechanism") {
+        return Some(mechanism.trim());
+    }
+
+    // librdkafka's default is GSSAPI. With other credentials, an error about the missing mechanism is more helpful.
+    let has_key = |prefix: &str| properties.keys().any(|key| key.starts_with(prefix));
+    let is_kerberos = has_key("sasl.kerberos.") && !has_key("sasl.username");
+    is_kerberos.then_some("GSSAPI")
+}
+
+fn kerberos_options(properties: &Properties) -> Vec<String> {
+    let mut options = vec![option("serviceName", "kafka")];
+    if let Some(principal) = properties.get("sasl.kerberos.principal") {
+        options.push(option("principal", principal));
+    }
+    if let Some(keytab) = properties.get("sasl.kerberos.keytab") {
+        options.extend([option("useKeyTab", "true"), option("keyTab", keytab)]);
+    }
+    options
+}
+
+fn oauth_options(properties: &Properties) -> io::Result<Vec<String>> {
+    require_for_sasl(properties, "sasl.oauthbearer.token.endpoint.url")?;
+
+    let extensions = properties.get("sasl.oauthbearer.extensions").map_or("", String::as_str);
+    let mut options = Vec::new();
+    for extension in extensions.split(',').filter(|it| !it.trim().is_empty()) {
+        let (name, value) = extension.split_once('=').ok_or_else(|| {
+            io::Error::other("sasl.oauthbearer.extensions must be a list of key=value")
+        })?;
+        options.push(option(&format!("extension_{}", name.trim()), value));
+    }
+    Ok(options)
+}
+
+fn password_options(properties: &Properties) -> io::Result<Vec<String>> {
+    let username = require_for_sasl(properties, "sasl.username")?;
+    let password = require_for_sasl(properties, "sasl.password")?;
+    require_for_sasl(properties, "sasl.mechanism")?;
+
+    Ok(vec![option("username", username), option("password", password)])
+}
+
+fn require_for_sasl<'a>(properties: &'a Properties, key: &str) -> io::Result<&'a str> {
+    let value = properties.get(key).map(String::as_str);
+    value.ok_or_else(|| io::Error::other(format!("SASL requires {key}, which is not set")))
 }
 
 /// Formats an option of a JAAS login module.

@@ -108,7 +108,6 @@ impl Render for ClientDetails {
     fn text(&self, text: &mut Text) {
         let header = ["client", "software", "address", "listener", "connected (s)", "sent", "read"];
         let mut table = Table::new(&header);
-        let mut apis: BTreeMap<i16, (&str, BTreeSet<u32>)> = BTreeMap::new();
         for it in &self.connections {
             table.row([
                 it.client_id.clone(),
@@ -116,14 +115,18 @@ impl Render for ClientDetails {
                 it.address.clone(),
                 it.listener.clone(),
                 it.connected_seconds.to_string(),
+                // The counters are the node's, and the columns are from the client's point of view.
                 format_bytes(it.received_bytes),
                 format_bytes(it.sent_bytes),
             ]);
-            for api in &it.apis {
-                apis.entry(api.key).or_insert((&api.name, BTreeSet::new())).1.extend(&api.versions);
-            }
         }
         text.table(&table);
+
+        let mut apis: BTreeMap<i16, (&str, BTreeSet<u32>)> = BTreeMap::new();
+        for api in self.connections.iter().flat_map(|connection| &connection.apis) {
+            let (_name, versions) = apis.entry(api.key).or_insert((&api.name, BTreeSet::new()));
+            versions.extend(&api.versions);
+        }
 
         text.blank_line();
         let mut table = Table::new(&["api", "versions used"]);

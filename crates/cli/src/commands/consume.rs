@@ -239,41 +239,55 @@ impl<'a> ConsumeRun<'a> {
     async fn print_records(&mut self, printer: &Printer) -> Result<Exit, Failure> {
         let mut remaining = self.args.record_limit();
         let mut idle = IdleTimer::new();
-        let mut ends = None;
+        let mut cached_ends = None;
         while remaining > 0 && !self.source.is_finished() {
             // With a backlog the poll never waits, and a signal would not be seen.
             tokio::task::yield_now().await;
 
             let polled = self.poll().await?;
-            let (wanted, excess) = polled.split_at(polled.len().min(remaining));
-            let printed = printer.print(wanted.iter().map(|record| (record, None)));
-            if let RecordSource::GroupMember(member) = &mut self.source {
-                // The offsets of records that were not printed must not be committed.
-                let unprinted = if printed.is_ok() { excess } else { &polled };
-                unprinted
-                    .iter()
-                    .rev()
-                    .for_each(|it| member.rewind(&it.topic, it.partition, it.offset));
-            }
-            printed?;
-            remaining -= wanted.len();
+            remaining -= self.print_up_to(remaining, &polled, printer)?;
 
-            if let (RecordSource::Standalone(standalone), []) = (&self.source, &*polled) {
+            if polled.is_empty()
+                && let RecordSource::Standalone(standalone) = &self.source
+            {
                 standalone.check_range_exists(self.admin).await?;
             }
-            if self.args.exit_at_end && self.source.has_reached_end(&mut ends).await? {
+            if self.args.exit_at_end && self.source.has_reached_end(&mut cached_ends).await? {
                 break;
             }
 
-            match self.source.stall_reason() {
-                Some(stall) if self.outage.has_timed_out(stall.since.into_std()) => {
+            let has_records = !polled.is_empty();
+            if let Some(stall) = self.source.stall_reason() {
+                if self.outage.has_timed_out(stall.since.into_std()) {
                     return Err(Failure::new(Exit::Connection, format!("gave up {stall}")));
                 }
-                None if idle.is_due(!polled.is_empty()) => self.report_wait(&mut idle).await,
-                _ => {}
+            } else if idle.is_due(has_records) {
+                self.report_wait(&mut idle).await;
             }
         }
         Ok(Exit::Ok)
+    }
+
+    /// Prints at most `limit` of the records, and returns their number.
+    fn print_up_to(
+        &mut self,
+        limit: usize,
+        polled: &[ConsumedRecord],
+        printer: &Printer,
+    ) -> Result<usize, Failure> {
+        let (wanted, excess) = polled.split_at(polled.len().min(limit));
+        let printed = printer.print(wanted.iter().map(|record| (record, None)));
+
+        // The offsets of records that were not printed must not be committed.
+        if let RecordSource::GroupMember(member) = &mut self.source {
+            let unprinted = if printed.is_ok() { excess } else { polled };
+            for record in unprinted.iter().rev() {
+                member.rewind(&record.topic, record.partition, record.offset);
+            }
+        }
+
+        printed?;
+        Ok(wanted.len())
     }
 
     /// Polls for records. If no broker is reachable, backs off and returns no records.

@@ -102,32 +102,37 @@ fn parse_tag(text: &str) -> Result<(String, String), &'static str> {
 pub(crate) fn escape_tool_flags(arguments: &mut Vec<OsString>) {
     let is_tool = |word: &OsString| ["producer", "consumer", "e2e"].iter().any(|tool| word == tool);
     if matches!(&arguments[..], [_, load, tool, ..] if load == "load" && is_tool(tool)) {
+        // After the program name, `load` and the tool.
         arguments.insert(3, "--".into());
     }
 
-    let is_load = arguments
+    // Global options may come before the command.
+    let may_be_load = arguments
         .get(1)
         .is_some_and(|first| first == "load" || first.as_encoded_bytes().starts_with(b"-"));
-    let Some(start) = arguments.windows(2).position(|pair| is_load && pair == ["load", "run"])
-    else {
-        return;
-    };
+    if may_be_load
+        && let Some(start) = arguments.windows(2).position(|pair| pair == ["load", "run"])
+    {
+        rename_k6_output_flags(arguments.iter_mut().skip(start));
+    }
+}
 
-    let is_output = |value: &str| OutputFormat::from_str(value, false).is_err();
-    let mut words = arguments.iter_mut().skip(start).take_while(|word| *word != "--").peekable();
+/// Rewrites `-o OUTPUT`, `-oOUTPUT` and `-o=OUTPUT` up to the first `--`.
+fn rename_k6_output_flags<'a>(words: impl Iterator<Item = &'a mut OsString>) {
+    let is_k6_output = |value: &str| OutputFormat::from_str(value, false).is_err();
+
+    let mut words = words.take_while(|word| *word != "--").peekable();
     while let Some(word) = words.next() {
-        match word
-            .to_str()
-            .and_then(|word| word.strip_prefix("-o"))
-            .map(|it| it.trim_start_matches('='))
-        {
-            Some("") if words.peek().and_then(|next| next.to_str()).is_some_and(is_output) => {
-                *word = "--out".into()
+        let Some(suffix) = word.to_str().and_then(|word| word.strip_prefix("-o")) else { continue };
+        let attached_value = suffix.trim_start_matches('=');
+
+        if attached_value.is_empty() {
+            let next_word = words.peek().and_then(|next| next.to_str());
+            if next_word.is_some_and(is_k6_output) {
+                *word = "--out".into();
             }
-            Some(value) if !value.is_empty() && is_output(value) => {
-                *word = format!("--out={value}").into()
-            }
-            _ => {}
+        } else if is_k6_output(attached_value) {
+            *word = format!("--out={attached_value}").into();
         }
     }
 }

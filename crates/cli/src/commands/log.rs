@@ -280,13 +280,14 @@ fn record_to_json(record: &Record, is_control: bool) -> Value {
     }
 
     for (name, part) in [("key", &record.key), ("value", &record.value)] {
-        match part.as_deref().map(|bytes| (bytes, std::str::from_utf8(bytes))) {
+        match part.as_deref() {
             None => object.insert(name.to_owned(), Value::Null),
-            Some((_, Ok(text))) => object.insert(name.to_owned(), Value::from(text)),
-            Some((bytes, Err(_))) => {
-                let encoded = STANDARD.encode(bytes);
-                object.insert(format!("{name}_base64"), Value::String(encoded))
-            }
+            Some(bytes) => match std::str::from_utf8(bytes) {
+                Ok(text) => object.insert(name.to_owned(), Value::from(text)),
+                Err(_) => {
+                    object.insert(format!("{name}_base64"), Value::String(STANDARD.encode(bytes)))
+                }
+            },
         };
     }
 

@@ -77,20 +77,7 @@ pub(crate) fn run(command: MetadataCommand, terminal: Terminal) -> Result<Exit, 
 }
 
 fn dump(args: DumpArgs, terminal: Terminal) -> Result<Exit, Failure> {
-    let mut files = Vec::new();
-    for path in &args.files {
-        let mut found = list_files(path)?;
-        let inner = path.join("__cluster_metadata-0");
-        if inner.is_dir() {
-            found.extend(list_files(&inner)?);
-        }
-
-        let is_metadata_file = |path: &PathBuf| {
-            path.extension()
-                .is_some_and(|extension| extension == "log" || extension == "checkpoint")
-        };
-        files.extend(found.into_iter().filter(is_metadata_file));
-    }
+    let files = find_metadata_files(&args.files)?;
     if files.is_empty() {
         return Err(Failure::new(Exit::NotFound, "no .log or .checkpoint files found"));
     }
@@ -124,6 +111,25 @@ fn dump(args: DumpArgs, terminal: Terminal) -> Result<Exit, Failure> {
     }
 
     Ok(report_failures(terminal, files.len(), failures))
+}
+
+/// The segments and snapshots among `paths`, which may be files, metadata log directories or their parents.
+fn find_metadata_files(paths: &[PathBuf]) -> Result<Vec<PathBuf>, Failure> {
+    let mut files = Vec::new();
+    for path in paths {
+        let mut found = list_files(path)?;
+        let inner = path.join("__cluster_metadata-0");
+        if inner.is_dir() {
+            found.extend(list_files(&inner)?);
+        }
+
+        let is_metadata_file = |path: &PathBuf| {
+            path.extension()
+                .is_some_and(|extension| extension == "log" || extension == "checkpoint")
+        };
+        files.extend(found.into_iter().filter(is_metadata_file));
+    }
+    Ok(files)
 }
 
 fn append_record_rows(batch: &Batch, rows: &mut Vec<RecordRow>) {

@@ -104,29 +104,40 @@ pub(crate) async fn run(command: MetricsCommand, terminal: Terminal) -> Result<E
             terminal.print(&require_matches(values, &chosen.parts)?)?;
         }
         MetricsCommand::Watch { chosen, interval, count } => {
-            let mut previous = BTreeMap::new();
-            let mut ticker = tokio::time::interval(Duration::from_secs(interval));
-            for iteration in 0..count.unwrap_or(u64::MAX) {
-                ticker.tick().await;
-                let mut now = require_matches(
-                    matching_series(&chosen.read().await?, &chosen.parts),
-                    &chosen.parts,
-                )?;
-
-                for sample in &mut now {
-                    let old = previous.insert(sample.series.clone(), sample.value);
-                    let seconds = Duration::from_secs(interval).as_secs_f64();
-                    sample.per_second = old.map(|old: f64| (sample.value - old) / seconds);
-                }
-
-                if iteration > 0 {
-                    terminal.info("");
-                }
-                terminal.print(&now)?;
-            }
+            watch(&chosen, Duration::from_secs(interval), count, terminal).await?;
         }
     }
     Ok(Exit::Ok)
+}
+
+/// Prints `count` samples, or samples until it is interrupted. A series has a rate from its second sample on.
+async fn watch(
+    chosen: &MetricSelector,
+    interval: Duration,
+    count: Option<u64>,
+    terminal: Terminal,
+) -> Result<(), Failure> {
+    let mut previous_values = BTreeMap::<String, f64>::new();
+    let mut ticker = tokio::time::interval(interval);
+
+    for iteration in 0..count.unwrap_or(u64::MAX) {
+        ticker.tick().await;
+        let matching = matching_series(&chosen.read().await?, &chosen.parts);
+        let mut samples = require_matches(matching, &chosen.parts)?;
+
+        for sample in &mut samples {
+            let previous = previous_values.get(&sample.series);
+            sample.per_second =
+                previous.map(|previous| (sample.value - previous) / interval.as_secs_f64());
+            previous_values.insert(sample.series.clone(), sample.value);
+        }
+
+        if iteration > 0 {
+            terminal.info("");
+        }
+        terminal.print(&samples)?;
+    }
+    Ok(())
 }
 
 impl MetricSelector {

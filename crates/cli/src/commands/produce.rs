@@ -19,8 +19,8 @@ use ottla_admin::suggest::{is_missing, with_topic_suggestion};
 use ottla_admin::{Exit, Failure, exit_for_code};
 use ottla_cli_support::{Signals, pluralize, wait_until_sent};
 use ottla_client::{
-    Acknowledged, Acks, Admin, ClientError, ConfigResource, Delivery, OutgoingRecord, Producer,
-    ProducerOptions, ResourceType,
+    Acknowledged, Acks, Admin, Client, ClientError, ConfigResource, Delivery, OutgoingRecord,
+    Producer, ProducerOptions, ResourceType,
 };
 use ottla_record::Compression;
 use ottla_types::ErrorCode;
@@ -152,7 +152,7 @@ pub(crate) async fn run(
     let client = start_client(settings.client, connection);
     let options = apply_options(&args, settings.producer);
     // A request sent just before the delivery timeout may take another full request timeout.
-    let timeout = options.delivery_timeout + request_timeout + request_timeout / 4;
+    let flush_timeout = options.delivery_timeout + request_timeout + request_timeout / 4;
 
     let acks = options.acks;
     if acks == Acks::None && args.acks.is_none() {
@@ -161,30 +161,17 @@ pub(crate) async fn run(
     }
 
     let (lines, bar) = open_input(&args, terminal)?;
-    let mut sender = LineProducer {
-        admin: Admin::new(client.clone()),
-        terminal,
-        is_compressed: options.compression != Compression::None,
-        producer: Producer::new(client.clone(), options),
-        is_topic_checked: false,
-        topic_limit: None,
-        pending: VecDeque::new(),
-        line_number: 0,
-        first_error: None,
-        first_invalid: None,
-        unacknowledged: 0,
-        summary: ProduceSummary { topic: args.topic.clone(), records: 0, bytes: 0 },
-    };
+    let mut sender = LineProducer::new(&client, options, &args.topic, terminal);
 
     let mut signals = Signals::new()?;
-    let send_result = tokio::select! {
-        send_result = sender.send_lines(&args, lines, &bar) => Some(send_result),
-        _ = signals.next() => None,
+    let (send_result, interrupted) = tokio::select! {
+        send_result = sender.send_lines(&args, lines, &bar) => (send_result, false),
+        _ = signals.next() => (Ok(()), true),
     };
 
     // Flush the records read before EOF, an invalid line or Ctrl-C; a second Ctrl-C stops waiting for them.
     tokio::select! {
-        () = sender.await_all(timeout) => {
+        () = sender.await_all(flush_timeout) => {
             if acks == Acks::None {
                 wait_until_sent(&client, &args.topic).await;
             }
@@ -193,14 +180,11 @@ pub(crate) async fn run(
     }
     bar.finish_and_clear();
 
-    let interrupted = send_result.is_none();
-    if let Some(failure) = sender.failure(args.whole, send_result.unwrap_or(Ok(()))) {
-        let is_not_found = failure.exit == Exit::NotFound;
-        return Err(if is_not_found {
-            with_topic_suggestion(&client, &args.topic, failure).await
-        } else {
-            failure
-        });
+    if let Some(mut failure) = sender.failure(args.whole, send_result) {
+        if failure.exit == Exit::NotFound {
+            failure = with_topic_suggestion(&client, &args.topic, failure).await;
+        }
+        return Err(failure);
     }
 
     if !matches!(terminal.format(), crate::output::OutputFormat::Text) {
@@ -251,6 +235,23 @@ struct LineProducer {
 }
 
 impl LineProducer {
+    fn new(client: &Client, options: ProducerOptions, topic: &str, terminal: Terminal) -> Self {
+        Self {
+            admin: Admin::new(client.clone()),
+            terminal,
+            is_compressed: options.compression != Compression::None,
+            producer: Producer::new(client.clone(), options),
+            is_topic_checked: false,
+            topic_limit: None,
+            pending: VecDeque::new(),
+            line_number: 0,
+            first_error: None,
+            first_invalid: None,
+            unacknowledged: 0,
+            summary: ProduceSummary { topic: topic.to_owned(), records: 0, bytes: 0 },
+        }
+    }
+
     /// Sends each line, stopping at the first one that is invalid or cannot be sent.
     async fn send_lines(
         &mut self,
@@ -424,37 +425,17 @@ impl LineProducer {
 
     /// The error to report if not all records were delivered: the first failed line, the cause, and the number of
     /// records delivered.
-    fn failure(&self, whole: bool, send_result: Result<(), Failure>) -> Option<Failure> {
-        let reported = self.first_invalid.as_ref().or(self.first_error.as_ref());
-        let (line, mut failure) = match (reported, send_result) {
-            (Some((line, error)), _) => (*line, delivery_failure(error, &self.summary.topic)),
-            (None, Err(failure)) => (self.line_number, failure),
-            (None, Ok(())) if self.unacknowledged == 0 => return None,
-            (None, Ok(())) => (
-                self.line_number,
-                Failure::new(Exit::Connection, "some records were not acknowledged"),
-            ),
-        };
+    fn failure(&self, is_whole_input: bool, send_result: Result<(), Failure>) -> Option<Failure> {
+        let (line, mut failure) = self.find_cause(send_result)?;
 
-        // Omit the line number and the count if the cluster or the topic was unavailable from the start.
-        let has_started = self.summary.records > 0
-            || self.first_error.is_some()
-            || self.unacknowledged > 0
-            || [Exit::Usage, Exit::Failed].contains(&failure.exit) && line > 0;
-
-        if has_started && !whole {
-            failure.message = format!("line {line}: {}", failure.message);
-        }
-        if has_started {
+        // Omit the line number and the counts if the cluster or the topic was unavailable from the start.
+        let has_sent_records =
+            self.summary.records > 0 || self.first_error.is_some() || self.unacknowledged > 0;
+        let is_about_line = line > 0 && matches!(failure.exit, Exit::Usage | Exit::Failed);
+        if has_sent_records || is_about_line {
+            let location = if is_whole_input { String::new() } else { format!("line {line}: ") };
             failure.message =
-                format!("{}; {} delivered", failure.message, self.format_delivered_count());
-        }
-        if self.unacknowledged > 1 {
-            let count = self.unacknowledged;
-            failure.message = format!("{}, {count} were not acknowledged", failure.message);
-        }
-        if let Some((first, _)) = self.first_error.as_ref().filter(|(first, _)| *first < line) {
-            failure.message = format!("{}, the first of them on line {first}", failure.message);
+                format!("{location}{}; {}", failure.message, self.format_counts(line));
         }
 
         if line < self.line_number {
@@ -463,6 +444,35 @@ impl LineProducer {
             failure.hint = Some(format!("{hint}Lines after line {last} were not sent."));
         }
         Some(failure)
+    }
+
+    /// The line to report and its failure; `None` if all records were delivered.
+    fn find_cause(&self, send_result: Result<(), Failure>) -> Option<(u64, Failure)> {
+        // An invalid record comes first, because the others in its batch fail only because of it.
+        if let Some((line, error)) = self.first_invalid.as_ref().or(self.first_error.as_ref()) {
+            return Some((*line, delivery_failure(error, &self.summary.topic)));
+        }
+
+        let failure = match send_result {
+            Err(failure) => failure,
+            Ok(()) if self.unacknowledged == 0 => return None,
+            Ok(()) => Failure::new(Exit::Connection, "some records were not acknowledged"),
+        };
+        Some((self.line_number, failure))
+    }
+
+    /// How many records were delivered and how many were not, for an error about `reported_line`.
+    fn format_counts(&self, reported_line: u64) -> String {
+        let mut counts = format!("{} delivered", self.format_delivered_count());
+        if self.unacknowledged > 1 {
+            counts = format!("{counts}, {} were not acknowledged", self.unacknowledged);
+        }
+        if let Some((first_failed, _)) = &self.first_error
+            && *first_failed < reported_line
+        {
+            counts = format!("{counts}, the first of them on line {first_failed}");
+        }
+        counts
     }
 }
 

@@ -178,13 +178,16 @@ fn set(profiles: &Profiles, args: &SetArgs, terminal: Terminal) -> Result<(), Fa
         return Err(Failure::usage("there is nothing to set")
             .with_hint("Give KEY=VALUE, -b HOST:PORT, --from FILE or --delete KEY."));
     }
+
     let name = &args.name;
-    let path = profiles.path(&args.name)?;
+    let path = profiles.path(name)?;
     let _lock = profiles.lock()?;
     let exists = path.exists();
     let mut configs = if exists { profiles.read(name)? } else { Properties::new() };
+
     for key in &args.delete {
-        if configs.remove(key).or_else(|| configs.remove(librdkafka::java_name(key))).is_none() {
+        let removed = configs.remove(key).or_else(|| configs.remove(librdkafka::java_name(key)));
+        if removed.is_none() {
             let failure =
                 Failure::new(Exit::NotFound, format!("profile {name} does not set {key}"));
             return Err(with_suggestion(key, configs.keys().map(String::as_str), failure));

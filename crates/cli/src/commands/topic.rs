@@ -306,6 +306,7 @@ async fn create(admin: &Admin, args: &CreateArgs, terminal: Terminal) -> Result<
         }
     }
 
+    // A topic has no id in a dry run, or if it existed already.
     let new = created.iter().filter(|it| it.id.is_some()).map(|it| it.name.as_str());
     wait_until_listed(admin, new.collect(), terminal).await;
     if !created.is_empty() {
@@ -384,7 +385,8 @@ async fn alter(admin: &Admin, args: &AlterArgs, terminal: Terminal) -> Result<Ex
     if let Some(count) = args.partitions {
         // Added partitions cannot be removed, so the configs are validated first.
         if !changes.is_empty() {
-            admin.alter_configs(&resource, &changes, true).await?;
+            let validate_only = true;
+            admin.alter_configs(&resource, &changes, validate_only).await?;
         }
 
         admin.create_partitions(&args.topic, count, args.dry_run).await?;

@@ -1,6 +1,7 @@
 //! Finds the segments in the bucket that fill a partition's gaps.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use ottla_client::TopicMetadata;
 use ottla_tier::{
@@ -48,15 +49,10 @@ impl Search {
     ) -> Result<Option<Repair>, String> {
         let name = TopicName::parse(&topic.name).map_err(|error| error.to_string())?;
         let partition = TopicIdPartition::new(TopicId(topic.id), TopicPartition::new(name, index));
-        let start = self.starts.get(&topic.name, index)?.unwrap_or_default();
-        let local_start = self.local_starts.get(&topic.name, index)?.unwrap_or_default();
-
-        // A leader that still has the lost entries in memory does not copy their local segments again.
-        let last_copied = self.last_copied.get(&topic.name, index)?;
-        let end = last_copied.map_or(local_start, |last| local_start.max(last.plus(1)));
+        let remote = self.remote_offsets(&topic.name, index)?;
 
         let mut known = PartitionSegments::clone(&self.catalog.segments(partition.id()));
-        let missing = gaps(start..end, &known);
+        let missing = gaps(remote.clone(), &known);
         if missing.is_empty() {
             return Ok(None);
         }
@@ -73,39 +69,28 @@ impl Search {
             }
         }
 
-        let epoch_starts = found.iter().chain(known.iter()).flat_map(RemoteSegment::epochs);
-        let epoch_starts = epoch_starts.map(|(epoch, start)| (*start, *epoch)).collect();
+        // Taken before the other segments are dropped, because they too may show an unclean election.
+        let epochs = found.iter().chain(known.iter()).flat_map(RemoteSegment::epochs);
+        let epoch_starts = epochs.map(|(epoch, start)| (*start, *epoch)).collect();
 
-        found.retain(|it| {
-            missing.iter().any(|gap| gap.start < it.offsets.end && it.offsets.start < gap.end)
-        });
+        let candidates = segments_in_gaps(found, &missing);
+        let repeated = repeat_displaced(&known, &candidates, &missing);
+        let events = add_to_catalog(&mut known, without_enclosed(candidates, &epoch_starts));
 
-        // In Kafka's catalog, a segment replaces the earlier ones with its start offset.
-        found.sort_by_key(|it| (it.offsets.start, it.last_epoch(), it.offsets.end));
-
-        // Only a segment that starts where a gap ends can have been there before its predecessor.
-        let displaced = known.iter().filter(|next| {
-            next.state == SegmentState::CopyFinished
-                && missing.iter().any(|gap| gap.end == next.offsets.start)
-                && found.iter().any(|segment| segment.displaces(next))
-        });
-        let repeated = displaced.map(|it| Event::update(it, SegmentState::CopyFinished)).collect();
-
-        let mut events = Vec::new();
-        for segment in without_enclosed(found, &epoch_starts) {
-            let finished = Event::update(&segment, SegmentState::CopyFinished);
-            let started = Event::CopyStarted(segment);
-
-            // The catalog rejects a segment that is being deleted.
-            known.apply(started.clone());
-            if known.apply(finished.clone()) {
-                events.push([started, finished]);
-            }
-        }
-
-        let missing_offsets =
-            gaps(start..end, &known).iter().map(|gap| gap.end.since(gap.start)).sum();
+        let still_missing = gaps(remote, &known);
+        let missing_offsets = still_missing.iter().map(|gap| gap.end.since(gap.start)).sum();
         Ok(Some(Repair { partition, events, repeated, missing_offsets, problems }))
+    }
+
+    /// The offsets that the catalog must cover.
+    fn remote_offsets(&self, topic: &str, index: PartitionIndex) -> Result<Range<Offset>, String> {
+        let log_start = self.starts.get(topic, index)?.unwrap_or_default();
+        let local_start = self.local_starts.get(topic, index)?.unwrap_or_default();
+
+        // A leader that still has the lost entries in memory does not copy their local segments again.
+        let last_copied = self.last_copied.get(topic, index)?;
+        let end = last_copied.map_or(local_start, |last| local_start.max(last.plus(1)));
+        Ok(log_start..end)
     }
 
     /// The imported segments, and then the partition's own.
@@ -153,6 +138,52 @@ impl Search {
         let prefix = format!("{directory}/{}/", partition.name.partition);
         self.store.list(&prefix).await.map_err(ReadError::Store)
     }
+}
+
+/// The segments that overlap a gap, in the order in which to add them.
+fn segments_in_gaps(
+    mut segments: Vec<RemoteSegment>,
+    missing: &[Range<Offset>],
+) -> Vec<RemoteSegment> {
+    segments.retain(|it| {
+        missing.iter().any(|gap| gap.start < it.offsets.end && it.offsets.start < gap.end)
+    });
+
+    // In Kafka's catalog, a segment replaces the earlier ones with its start offset.
+    segments.sort_by_key(|it| (it.offsets.start, it.last_epoch(), it.offsets.end));
+    segments
+}
+
+/// The events that finish again each known segment that one of `candidates` would displace.
+fn repeat_displaced(
+    known: &PartitionSegments,
+    candidates: &[RemoteSegment],
+    missing: &[Range<Offset>],
+) -> Vec<Event> {
+    // Only a segment that starts where a gap ends can have been there before its predecessor.
+    let displaced = known.iter().filter(|next| {
+        next.state == SegmentState::CopyFinished
+            && missing.iter().any(|gap| gap.end == next.offsets.start)
+            && candidates.iter().any(|segment| segment.displaces(next))
+    });
+    displaced.map(|it| Event::update(it, SegmentState::CopyFinished)).collect()
+}
+
+/// Adds `segments` to `known`, and returns the events of those that it accepts.
+fn add_to_catalog(known: &mut PartitionSegments, segments: Vec<RemoteSegment>) -> Vec<[Event; 2]> {
+    let mut events = Vec::new();
+    for segment in segments {
+        let finished = Event::update(&segment, SegmentState::CopyFinished);
+        let started = Event::CopyStarted(segment);
+
+        // The catalog rejects a segment that is being deleted.
+        known.apply(started.clone());
+        let is_accepted = known.apply(finished.clone());
+        if is_accepted {
+            events.push([started, finished]);
+        }
+    }
+    events
 }
 
 /// Drops each segment that lies inside one that starts earlier. Kafka reads only the last segment that starts at or before

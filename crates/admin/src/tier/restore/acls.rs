@@ -30,23 +30,23 @@ pub(super) async fn select(
         .filter(|it| it.action != RestoreAction::Skip)
         .map(|it| it.new.name.as_str())
         .collect();
-    let narrowed: Vec<_> = all.iter().flat_map(|acl| narrow(acl, &names)).collect();
-    let is_whole_cluster = options.topics.is_empty() && !options.read_only && !names.is_empty();
+    let has_topics = !names.is_empty();
+    let is_whole_cluster = has_topics && options.topics.is_empty() && !options.read_only;
     let has_other_acls = all.iter().any(|acl| acl.resource_type != ResourceType::Topic);
-    if !is_whole_cluster && !names.is_empty() && has_other_acls {
+    if has_topics && !is_whole_cluster && has_other_acls {
         reporter.info("only the ACLs on these topics are restored, not those on groups, transactional ids or the cluster");
     }
+
+    // The warnings need the narrowed ACLs for a whole cluster too.
+    let narrowed: Vec<_> = all.iter().flat_map(|acl| narrow(acl, &names)).collect();
     let mut selected = if is_whole_cluster { all } else { narrowed.clone() };
 
     let current: HashSet<_> = match admin.describe_acls(&AclFilter::default()).await {
         Ok(current) => current.into_iter().collect(),
-        Err(error) if error.code() != Some(ErrorCode::SecurityDisabled) => return Err(error.into()),
-        Err(_) if selected.is_empty() => return Ok(selected),
-        Err(_) => {
-            let text = "the backup has ACLs, but this cluster has no authorizer, so any client could read the topics";
-            return Err(Failure::new(Exit::Conflict, text)
-                .with_hint("Set authorizer.class.name, or use --skip-acls."));
+        Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => {
+            return if selected.is_empty() { Ok(selected) } else { Err(no_authorizer_failure()) };
         }
+        Err(error) => return Err(error.into()),
     };
 
     let narrowed: HashSet<_> = narrowed.into_iter().collect();
@@ -55,6 +55,11 @@ pub(super) async fn select(
 
     selected.retain(|acl| !current.contains(acl));
     Ok(selected)
+}
+
+fn no_authorizer_failure() -> Failure {
+    let text = "the backup has ACLs, but this cluster has no authorizer, so any client could read the topics";
+    Failure::new(Exit::Conflict, text).with_hint("Set authorizer.class.name, or use --skip-acls.")
 }
 
 /// Warns of this cluster's ACLs on the topics in `names` that are not in the backup. An earlier command may have copied

@@ -120,7 +120,8 @@ async fn update_topic(
     });
 
     let removed = old.configs.keys().filter(|name| {
-        new.configs.iter().all(|it| it.0 != **name) && !name.ends_with(".throttled.replicas")
+        let is_in_source = new.configs.iter().any(|(new_name, _)| new_name == *name);
+        !is_in_source && !name.ends_with(".throttled.replicas")
     });
     let removed = removed.map(|name| ConfigAlteration {
         name: name.clone(),
@@ -142,6 +143,7 @@ async fn update_topic(
         .await
 }
 
+/// Creates the planned topics, in batches, and updates those that an earlier command has left read-only.
 pub(super) async fn create_topics(
     admin: &Admin,
     plan: &Plan,
@@ -291,8 +293,8 @@ async fn restore_group(
             let offset = Offset(*offset);
 
             // An offset of the source means nothing in a topic that has other records.
-            let is_unrelated = skipped.contains(topic.as_str())
-                && ends.get(topic, index) != Ok(Some(Offset::ZERO));
+            let is_never_written = || ends.get(topic, index) == Ok(Some(Offset::ZERO));
+            let is_unrelated = skipped.contains(topic.as_str()) && !is_never_written();
             if is_unrelated || current.contains(&(topic.clone(), index)) {
                 continue;
             }
@@ -305,7 +307,7 @@ async fn restore_group(
             };
             let start = look_up(starts)?;
             let end = look_up(ends)?;
-            is_lowered |= end < offset;
+            is_lowered |= offset > end;
             offsets.insert((topic.clone(), index), offset.min(end).max(start));
         }
     }
@@ -357,11 +359,19 @@ async fn make_writable<'a>(
             .await?;
     }
 
-    let Some(last) = names.last() else { return Ok(()) };
+    // A broker applies the changes in order, so it has all of them once it has the last.
+    if let Some(last) = names.last() {
+        wait_until_writable(admin, last).await?;
+    }
+    Ok(())
+}
+
+/// Waits until no broker describes a source for `topic`, for at most the API timeout in total.
+async fn wait_until_writable(admin: &Admin, topic: &str) -> Result<(), Failure> {
     let configuration_keys = Some(vec![Str::from(TopicTieringConfig::SOURCE)]);
     let resource = DescribeConfigsResource {
         resource_type: ResourceType::Topic.code(),
-        resource_name: Str::from(*last),
+        resource_name: Str::from(topic),
         configuration_keys,
     };
     let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };

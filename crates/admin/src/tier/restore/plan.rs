@@ -77,29 +77,21 @@ impl Plan {
         let inherited =
             retention::inherited_configs(admin, backup, &options.configs, reporter).await?;
         let mut imports = scan::scan(store, source, reporter).await?;
-        let mut existing: BTreeMap<_, _> =
+        // After the loop, only the topics that are not in the backup remain.
+        let mut unmatched: BTreeMap<_, _> =
             existing.iter().map(|topic| (&topic.name, topic)).collect();
 
         let mut topics = Vec::new();
         for (name, saved) in &backup.topics {
-            let action = if saved.directories.is_empty() {
-                RestoreAction::CreateEmpty
-            } else if options.read_only {
-                RestoreAction::ReadOnly
-            } else {
-                RestoreAction::Restore
-            };
-            let imports = imports.remove(name.as_str()).unwrap_or_default();
-            let log_starts = saved.log_starts.clone();
             let mut topic = TopicPlan {
                 new: new_topic(name, saved, &inherited, options)?,
-                action,
+                action: action_for_new_topic(saved, options),
                 unfinished: None,
-                imports,
-                log_starts,
+                imports: imports.remove(name.as_str()).unwrap_or_default(),
+                log_starts: saved.log_starts.clone(),
             };
 
-            if let Some(found) = existing.remove(name) {
+            if let Some(found) = unmatched.remove(name) {
                 topic.unfinished = existing::find_unfinished(
                     admin,
                     found,
@@ -109,6 +101,7 @@ impl Plan {
                     catalog,
                 )
                 .await?;
+                // It is restored already, or the source has no records for it.
                 if topic.unfinished.is_none() {
                     topic.action = RestoreAction::Skip;
                 }
@@ -117,7 +110,7 @@ impl Plan {
         }
 
         if options.topics.is_empty() && !options.read_only {
-            existing::warn_of_read_only(admin, existing.into_values(), reporter).await?;
+            existing::warn_of_read_only(admin, unmatched.into_values(), reporter).await?;
         }
 
         let acls = if options.skip_acls {
@@ -126,6 +119,16 @@ impl Plan {
             acls::select(admin, backup, &topics, options, reporter).await?
         };
         Ok(Self { groups: select_groups(backup, &topics), topics, acls })
+    }
+}
+
+fn action_for_new_topic(saved: &TopicBackup, options: &RestoreOptions) -> RestoreAction {
+    if saved.directories.is_empty() {
+        RestoreAction::CreateEmpty
+    } else if options.read_only {
+        RestoreAction::ReadOnly
+    } else {
+        RestoreAction::Restore
     }
 }
 

@@ -1,6 +1,6 @@
 //! Keeps the new cluster's default retention from expiring records that the source has retained.
 
-use ottla_client::{Admin, ConfigResource, ResourceType};
+use ottla_client::{Admin, ConfigEntry, ConfigResource, ResourceType};
 use ottla_config::RawConfigs;
 use ottla_tier::Backup;
 
@@ -45,15 +45,10 @@ pub(super) async fn inherited_configs(
                 reporter.warn(&format!("keeping the source's default retention: {error}"));
                 Vec::new()
             });
-        let read = |name: &str, unit: i64| {
-            let value: i64 =
-                configs.iter().find(|it| it.name == name)?.value.as_ref()?.parse().ok()?;
-            Some(limit(value.saturating_mul(unit)))
-        };
 
         for (key, broker_keys) in DEFAULTS {
             let Some(&saved) = backup.default_retention.get(key) else { continue };
-            let own = broker_keys.iter().find_map(|&(name, unit)| read(name, unit));
+            let own = broker_keys.iter().find_map(|&(name, unit)| read_limit(&configs, name, unit));
             if own.is_none_or(|own| own < limit(saved)) {
                 inherited.insert(key.to_owned(), saved.to_string());
             }
@@ -68,6 +63,13 @@ pub(super) async fn inherited_configs(
     }
 
     Ok(inherited)
+}
+
+/// The [`limit`] that the broker config `name` sets. `unit` converts its value to the unit of the topic config.
+fn read_limit(configs: &[ConfigEntry], name: &str, unit: i64) -> Option<u64> {
+    let entry = configs.iter().find(|entry| entry.name == name)?;
+    let value: i64 = entry.value.as_ref()?.parse().ok()?;
+    Some(limit(value.saturating_mul(unit)))
 }
 
 /// A negative value is no limit.

@@ -57,6 +57,19 @@ pub(super) struct Source {
     pub(super) listing: Listing,
 }
 
+/// The directory of a topic in the bucket.
+struct TopicDirectory<'a> {
+    topic: &'a str,
+    path: &'a str,
+}
+
+impl<'a> TopicDirectory<'a> {
+    /// The name by which a user selects this directory.
+    fn short_name(&self, prefix: &str) -> &'a str {
+        self.path.strip_prefix(prefix).unwrap_or(self.path)
+    }
+}
+
 impl Source {
     /// `own` are the ids of this cluster's topics, including deleted ones whose objects it is about to delete.
     pub(super) async fn find(
@@ -65,21 +78,21 @@ impl Source {
         own: &BTreeSet<TopicId>,
         reporter: &dyn Reporter,
     ) -> Result<Self, Failure> {
-        let mut prefix = options.from.clone().unwrap_or_else(|| store.layout.key_prefix.clone());
-        if prefix.starts_with('/') || prefix.contains("//") {
+        let requested_prefix = options.from.as_ref().unwrap_or(&store.layout.key_prefix);
+        if requested_prefix.starts_with('/') || requested_prefix.contains("//") {
             let hint = "For s3://BUCKET/production, use --from production. The bucket must be the one in the file.";
             return Err(Failure::usage("--from takes a path inside the bucket").with_hint(hint));
         }
 
         let mut listing = Listing::default();
-        let listed_prefix = prefix.clone();
-        listing.add(store, &prefix).await?;
+        listing.add(store, requested_prefix).await?;
         let Listing { manifests, others: keys } = &listing;
 
         // As in ottla.tier.url, the slash after a prefix is optional.
-        if keys.iter().chain(manifests.keys()).any(|key| key.starts_with(&format!("{prefix}/"))) {
-            prefix.push('/');
-        }
+        let with_slash = format!("{requested_prefix}/");
+        let is_directory =
+            keys.iter().chain(manifests.keys()).any(|key| key.starts_with(&with_slash));
+        let prefix = if is_directory { with_slash } else { requested_prefix.clone() };
 
         let backups = keys.iter().filter_map(|key| Some((Backup::parse_key(&prefix, key)?, key)));
         let (own_backups, backups): (Vec<_>, Vec<_>) =
@@ -91,8 +104,8 @@ impl Source {
             }
         }
 
-        let others = directories_without_backup(manifests, backup.as_ref(), &prefix, own);
-        if backup.is_none() && others.is_empty() {
+        let not_in_backup = directories_without_backup(manifests, backup.as_ref(), &prefix, own);
+        if backup.is_none() && not_in_backup.is_empty() {
             let hint = if own_backups.is_empty() {
                 "Check the bucket in the file, and give the path of the other cluster's ottla.tier.url with --from."
             } else {
@@ -103,11 +116,12 @@ impl Source {
             return Err(Failure::new(Exit::NotFound, text).with_hint(hint));
         }
 
-        let backup = select_topics(backup, &others, &prefix, manifests, &options.topics, reporter)?;
+        let backup =
+            select_topics(backup, &not_in_backup, &prefix, manifests, &options.topics, reporter)?;
         reject_own_objects(&backup, own)?;
 
         let mut source = Self { backup, listing };
-        source.complete(store, &listed_prefix, options, reporter).await?;
+        source.complete(store, requested_prefix, options, reporter).await?;
         Ok(source)
     }
 
@@ -120,15 +134,8 @@ impl Source {
         reporter: &dyn Reporter,
     ) -> Result<(), Failure> {
         let topics = &mut self.backup.topics;
-        let untiered = topics
-            .extract_if(.., |_, topic| options.read_only && topic.directories.is_empty())
-            .last();
-        if let Some((name, _)) = untiered
-            && !options.topics.is_empty()
-        {
-            return Err(Failure::usage(format!(
-                "topic {name} is not tiered, so it cannot be a read-only topic"
-            )));
+        if options.read_only {
+            remove_untiered(topics, options)?;
         }
 
         for topic in topics.values_mut() {
@@ -167,6 +174,22 @@ impl Source {
     }
 }
 
+/// Removes the topics that cannot be read-only because they have no objects. Fails if the user has named one.
+fn remove_untiered(
+    topics: &mut BTreeMap<String, TopicBackup>,
+    options: &RestoreOptions,
+) -> Result<(), Failure> {
+    let are_named = !options.topics.is_empty();
+    let untiered = topics.iter().rfind(|(_, topic)| topic.directories.is_empty());
+    if are_named && let Some((name, _)) = untiered {
+        let text = format!("topic {name} is not tiered, so it cannot be a read-only topic");
+        return Err(Failure::usage(text));
+    }
+
+    topics.retain(|_, topic| !topic.directories.is_empty());
+    Ok(())
+}
+
 /// Adapts a topic's directories if its cluster's objects were copied to the prefix at which the backup was found.
 fn rebase(name: &str, topic: &mut TopicBackup, prefix: &str) {
     let own = topic.directories.last().and_then(|it| split_directory(it)?.0.strip_suffix(name));
@@ -178,13 +201,13 @@ fn rebase(name: &str, topic: &mut TopicBackup, prefix: &str) {
     }
 }
 
-/// The directories of other clusters' topics that the backup does not know, each after its topic's name.
+/// The directories of other clusters' topics that the backup does not know.
 fn directories_without_backup<'a>(
     manifests: &'a Manifests,
     backup: Option<&Backup>,
     prefix: &str,
     own: &BTreeSet<TopicId>,
-) -> Vec<(&'a str, &'a str)> {
+) -> Vec<TopicDirectory<'a>> {
     let topics = backup.iter().flat_map(|backup| backup.topics.values());
     let known: BTreeSet<_> = topics.flat_map(|topic| &topic.directories).collect();
 
@@ -194,7 +217,7 @@ fn directories_without_backup<'a>(
             continue;
         };
         if TopicName::parse(name).is_ok() && name != METADATA_TOPIC && !own.contains(&id) {
-            found.push((name, directory.as_str()));
+            found.push(TopicDirectory { topic: name, path: directory });
         }
     }
     found
@@ -215,108 +238,143 @@ fn reject_own_objects(backup: &Backup, own: &BTreeSet<TopicId>) -> Result<(), Fa
     Ok(())
 }
 
+/// Reads the backup with the id `wanted` or, without an id, the only one. `backups` are ids with their object keys.
 async fn choose_backup(
     store: &Store,
     backups: &[(TopicId, &String)],
     wanted: Option<&str>,
 ) -> Result<Option<Backup>, Failure> {
-    let is_wanted = |id: &TopicId| wanted == Some(&id.to_string());
-    let has_wanted = backups.iter().any(|(id, _)| is_wanted(id));
-
-    // Without a match, all backups are read, so that the error can list them.
-    let mut found = Vec::new();
-    for (id, key) in backups.iter().filter(|(id, _)| !has_wanted || is_wanted(id)) {
-        let object = store.bucket.get(key, None).await.map_err(|error| store_failure(&error))?;
-        found.push((id, key, Backup::decode(&object)));
+    let is_wanted = |id: &TopicId| wanted.is_none_or(|wanted| wanted == id.to_string());
+    let matching: Vec<_> = backups.iter().copied().filter(|(id, _)| is_wanted(id)).collect();
+    if let [(_, key)] = matching.as_slice() {
+        return read_backup(store, key).await.map(Some);
     }
 
-    let is_wanted_missing = wanted.is_some() && !has_wanted;
-    if found.len() <= 1 && !is_wanted_missing {
-        let Some((_, key, backup)) = found.pop() else { return Ok(None) };
-        let hint = "Bring back an earlier version of the object, or move it away to restore only the records.";
-        return backup.map(Some).map_err(|reason| {
-            Failure::new(Exit::Failed, format!("cannot read the backup {key}: {reason}"))
-                .with_hint(hint)
-        });
-    }
-
-    let choices = found.iter().map(|(id, _, backup)| match backup {
-        Ok(it) => format!(
-            "--backup {id} for cluster {}, last changed at {}",
-            it.cluster_id,
-            format_time(it.time_ms)
-        ),
-        Err(reason) => format!("--backup {id}, but {reason}"),
-    });
     let failure = match wanted {
+        None if backups.is_empty() => return Ok(None),
+        None => Failure::usage("several clusters have a backup under this prefix"),
         Some(id) => Failure::new(
             Exit::NotFound,
             format!("no other cluster has a backup with the id {id} under this prefix"),
         ),
-        None => Failure::usage("several clusters have a backup under this prefix"),
     };
-    Err(if found.is_empty() {
-        failure
-    } else {
-        failure.with_hint(format!("Use {}.", choices.collect::<Vec<_>>().join("; or ")))
+
+    let offered = if matching.is_empty() { backups } else { &matching };
+    let choices = describe_choices(store, offered).await?;
+    if choices.is_empty() {
+        return Err(failure);
+    }
+    Err(failure.with_hint(format!("Use {}.", choices.join("; or "))))
+}
+
+async fn read_backup(store: &Store, key: &str) -> Result<Backup, Failure> {
+    let object = store.bucket.get(key, None).await.map_err(|error| store_failure(&error))?;
+
+    let hint =
+        "Bring back an earlier version of the object, or move it away to restore only the records.";
+    Backup::decode(&object).map_err(|reason| {
+        Failure::new(Exit::Failed, format!("cannot read the backup {key}: {reason}"))
+            .with_hint(hint)
     })
 }
 
-/// `others` are the topic directories that the backup does not know, each with its topic's name.
+/// The `--backup` option for each of `backups`, with what it would select.
+async fn describe_choices(
+    store: &Store,
+    backups: &[(TopicId, &String)],
+) -> Result<Vec<String>, Failure> {
+    let mut choices = Vec::new();
+    for (id, key) in backups {
+        let object = store.bucket.get(key, None).await.map_err(|error| store_failure(&error))?;
+        choices.push(match Backup::decode(&object) {
+            Ok(backup) => format!(
+                "--backup {id} for cluster {}, last changed at {}",
+                backup.cluster_id,
+                format_time(backup.time_ms)
+            ),
+            Err(reason) => format!("--backup {id}, but {reason}"),
+        });
+    }
+    Ok(choices)
+}
+
+/// Returns a backup that has exactly the topics to restore: those in `names`, or else all in `backup`, or else all in
+/// the bucket.
 fn select_topics(
     backup: Option<Backup>,
-    others: &[(&str, &str)],
+    not_in_backup: &[TopicDirectory<'_>],
     prefix: &str,
     manifests: &Manifests,
     names: &[String],
     reporter: &dyn Reporter,
 ) -> Result<Backup, Failure> {
-    let short_name =
-        |directory: &str| directory.strip_prefix(prefix).unwrap_or(directory).to_owned();
-    let names = match (&backup, names) {
-        (Some(backup), []) => {
-            if !others.is_empty() {
-                let directories: Vec<_> =
-                    others.iter().map(|(_, directory)| short_name(directory)).collect();
-                reporter.warn(&format!(
-                    "not in the backup, and restored only if you name them: {}",
-                    directories.join(",")
-                ));
-            }
-            return Ok(backup.clone());
-        }
-        (None, []) => others.iter().map(|(name, _)| (*name).to_owned()).collect(),
-        (_, names) => names.iter().cloned().collect::<BTreeSet<_>>(),
+    if names.is_empty()
+        && let Some(backup) = backup
+    {
+        warn_of_omitted_directories(not_in_backup, prefix, reporter);
+        return Ok(backup);
+    }
+
+    let names: BTreeSet<&str> = if names.is_empty() {
+        not_in_backup.iter().map(|directory| directory.topic).collect()
+    } else {
+        names.iter().map(String::as_str).collect()
     };
 
-    let mut backup = backup.unwrap_or_default();
-    let saved = std::mem::take(&mut backup.topics);
+    let mut selected = backup.unwrap_or_default();
+    let saved_topics = std::mem::take(&mut selected.topics);
     for name in names {
-        let matching: Vec<_> = others
-            .iter()
-            .filter(|(topic, directory)| *topic == name || short_name(directory) == name)
-            .collect();
-        let (name, topic) = match (saved.get(&name), matching.as_slice()) {
-            (Some(topic), _) => (name, topic.clone()),
-            (None, [(topic, directory)]) => {
-                reporter.warn(&format!("{topic} is in no backup, so it gets unlimited retention and only the partitions that have segments"));
-                // These offsets are of another topic with the same name.
-                backup.groups.values_mut().for_each(|group| _ = group.offsets.remove(*topic));
-                ((*topic).to_owned(), topic_without_backup(directory, manifests))
-            }
-            (None, []) => {
-                let known = saved.keys().map(String::as_str).chain(others.iter().map(|it| it.0));
-                return Err(unknown_topic(&name, known, prefix));
-            }
-            (None, several) => {
-                let directories: Vec<_> =
-                    several.iter().map(|(_, directory)| short_name(directory)).collect();
-                return Err(ambiguous_topic(&name, &directories));
-            }
+        if let Some(saved) = saved_topics.get(name) {
+            selected.topics.insert(name.to_owned(), saved.clone());
+            continue;
+        }
+
+        let Some(&TopicDirectory { topic, path }) = find_directory(not_in_backup, prefix, name)?
+        else {
+            let saved_names = saved_topics.keys().map(String::as_str);
+            let known = saved_names.chain(not_in_backup.iter().map(|directory| directory.topic));
+            return Err(unknown_topic(name, known, prefix));
         };
-        backup.topics.insert(name, topic);
+        reporter.warn(&format!("{topic} is in no backup, so it gets unlimited retention and only the partitions that have segments"));
+
+        // These offsets are of another topic with the same name.
+        for group in selected.groups.values_mut() {
+            group.offsets.remove(topic);
+        }
+        selected.topics.insert(topic.to_owned(), topic_without_backup(path, manifests));
     }
-    Ok(backup)
+    Ok(selected)
+}
+
+fn warn_of_omitted_directories(
+    directories: &[TopicDirectory<'_>],
+    prefix: &str,
+    reporter: &dyn Reporter,
+) {
+    if directories.is_empty() {
+        return;
+    }
+
+    let names: Vec<_> = directories.iter().map(|directory| directory.short_name(prefix)).collect();
+    reporter.warn(&format!(
+        "not in the backup, and restored only if you name them: {}",
+        names.join(",")
+    ));
+}
+
+/// Finds a directory by its own name or by its topic's. Fails if several match.
+fn find_directory<'a>(
+    directories: &'a [TopicDirectory<'a>],
+    prefix: &str,
+    name: &str,
+) -> Result<Option<&'a TopicDirectory<'a>>, Failure> {
+    let matching: Vec<_> =
+        directories.iter().filter(|it| it.topic == name || it.short_name(prefix) == name).collect();
+    if matching.len() > 1 {
+        let choices: Vec<_> = matching.iter().map(|it| it.short_name(prefix)).collect();
+        return Err(ambiguous_topic(name, &choices));
+    }
+    Ok(matching.first().copied())
 }
 
 fn unknown_topic<'a>(name: &str, known: impl Iterator<Item = &'a str>, prefix: &str) -> Failure {
@@ -329,7 +387,7 @@ fn unknown_topic<'a>(name: &str, known: impl Iterator<Item = &'a str>, prefix: &
     Failure::new(Exit::NotFound, message).with_hint(hint)
 }
 
-fn ambiguous_topic(name: &str, directories: &[String]) -> Failure {
+fn ambiguous_topic(name: &str, directories: &[&str]) -> Failure {
     let hint = format!("Name one of their directories instead: {}.", directories.join(","));
     Failure::usage(format!("the bucket has several topics with the name {name}")).with_hint(hint)
 }

@@ -25,12 +25,7 @@ pub(super) struct OffsetRange {
 
 impl OffsetRange {
     pub(super) fn parse(text: &str) -> Result<Self, Failure> {
-        // Times contain colons too, so try each colon as the separator.
-        let mut splits = text.match_indices(':').map(|(at, _)| text.split_at(at));
-        let range = Position::parse(text)
-            .map(|start| Self { start, end: None })
-            .or_else(|| splits.find_map(|(start, end)| Self::parse_pair(start, end.get(1..)?)));
-        let range = range.ok_or_else(|| {
+        let range = Self::parse_position_or_pair(text).ok_or_else(|| {
             let hint = match text.split('@').next() {
                 Some("s" | "e") => "Write @START for kcat's s@START, and @START:END or :@END for e@END.",
                 Some("stored") => "To resume at the committed offsets, use --group.",
@@ -40,14 +35,7 @@ impl OffsetRange {
             Failure::usage(format!("invalid position or range {text:?}")).with_hint(hint)
         })?;
 
-        let is_reversed = match (&range.start, &range.end) {
-            (Position::Offset(start), Some(Position::Offset(end)))
-            | (Position::AfterStart(start), Some(Position::AfterStart(end))) => end < start,
-            (Position::BeforeEnd(start), Some(Position::BeforeEnd(end))) => start < end,
-            (Position::Time(start), Some(Position::Time(end))) => end.millis < start.millis,
-            _ => false,
-        };
-        if is_reversed {
+        if range.is_reversed() {
             let failure = Failure::usage(format!("the range {text} ends before it starts"));
             return Err(match range.start {
                 Position::Time(_) => failure.with_hint(
@@ -58,6 +46,27 @@ impl OffsetRange {
         }
 
         Ok(range)
+    }
+
+    fn parse_position_or_pair(text: &str) -> Option<Self> {
+        if let Some(start) = Position::parse(text) {
+            return Some(Self { start, end: None });
+        }
+
+        // Times contain colons too, so try each colon as the separator.
+        text.match_indices(':')
+            .find_map(|(at, _)| Self::parse_pair(text.get(..at)?, text.get(at + 1..)?))
+    }
+
+    /// Whether the end is before the start. Only positions of the same kind can be compared.
+    fn is_reversed(&self) -> bool {
+        match (&self.start, &self.end) {
+            (Position::Offset(start), Some(Position::Offset(end)))
+            | (Position::AfterStart(start), Some(Position::AfterStart(end))) => end < start,
+            (Position::BeforeEnd(start), Some(Position::BeforeEnd(end))) => start < end,
+            (Position::Time(start), Some(Position::Time(end))) => end.millis < start.millis,
+            _ => false,
+        }
     }
 
     /// As in rpk, a leading `@` makes both sides times, and a duration after a date, even a negative one, counts from

@@ -44,17 +44,13 @@ impl Subscription {
         let mut this = Self { topics: Vec::new(), pattern: None };
         if !args.regex {
             for name in &args.topics {
-                this.topics.push(require_topic(admin, name).await.map_err(|failure| {
-                    match failure.exit == Exit::NotFound && name.contains(['*', '^', '|', '[']) {
-                        true => failure
-                            .with_hint("Add --regex to consume the topics that match a pattern."),
-                        false => failure,
-                    }
-                })?);
+                let topic = require_topic(admin, name).await;
+                this.topics.push(topic.map_err(|failure| with_regex_hint(name, failure))?);
             }
             return Ok(this);
         }
 
+        // Each pattern must be valid on its own, not only once they are joined.
         for pattern in &args.topics {
             TopicPattern::new(pattern.clone())?;
         }
@@ -88,4 +84,12 @@ impl Subscription {
     pub(super) fn names(&self) -> Vec<String> {
         self.topics.iter().map(|topic| topic.name.clone()).collect()
     }
+}
+
+/// Suggests `--regex` if the name of a missing topic looks like a pattern.
+fn with_regex_hint(name: &str, failure: Failure) -> Failure {
+    if failure.exit == Exit::NotFound && name.contains(['*', '^', '|', '[']) {
+        return failure.with_hint("Add --regex to consume the topics that match a pattern.");
+    }
+    failure
 }

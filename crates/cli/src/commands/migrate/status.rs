@@ -37,18 +37,17 @@ impl Render for Status {
             text.line(format!("There is no active controller. {LEADERLESS_ADVICE}"));
         }
 
-        for (applies, advice) in
-            [(self.mixed_brokers, MIXED_BROKERS_ADVICE), (self.mixed_quorum, MIXED_QUORUM_ADVICE)]
-        {
-            if applies {
-                text.line(advice);
-            }
+        if self.mixed_brokers {
+            text.line(MIXED_BROKERS_ADVICE);
+        }
+        if self.mixed_quorum {
+            text.line(MIXED_QUORUM_ADVICE);
         }
 
-        match self.back_blockers.is_empty() {
-            true if on_ottla == 0 || !self.has_controller => {}
-            true => text.line("`ottla migrate back` can return the cluster to Kafka."),
-            false => text.line("`ottla migrate back` would refuse:"),
+        if !self.back_blockers.is_empty() {
+            text.line("`ottla migrate back` would refuse:");
+        } else if on_ottla > 0 && self.has_controller {
+            text.line("`ottla migrate back` can return the cluster to Kafka.");
         }
         self.back_blockers.iter().for_each(|it| render_obstacle(it, text));
     }

@@ -4,6 +4,7 @@
 //! that has no line feed. Anything doubtful is sent unchanged, with a warning.
 
 use std::io::{self, ErrorKind, Read};
+use std::ops::Range;
 
 use bytes::Bytes;
 
@@ -30,6 +31,17 @@ pub(super) enum Delimiter {
     Bytes(Vec<u8>),
     /// Only the end of the input.
     None,
+}
+
+impl Delimiter {
+    /// The bytes to search for; empty if there are none, or they are not known yet.
+    fn bytes(&self) -> &[u8] {
+        match self {
+            Self::Detect | Self::None => b"",
+            Self::LineFeed => b"\n",
+            Self::Bytes(bytes) => bytes,
+        }
+    }
 }
 
 /// Passes the lines of each read to `on_items`, until the input ends, an error occurs or `on_items` returns false.
@@ -154,6 +166,14 @@ struct Splitter {
     searched: usize,
 }
 
+/// The complete lines at the start of a [`Splitter`]'s buffer.
+struct CompleteLines {
+    /// Each line, without its delimiter.
+    ranges: Vec<Range<usize>>,
+    /// Where the rest of the buffer starts.
+    end: usize,
+}
+
 impl Splitter {
     /// Moves the complete lines from the buffer to `items`.
     fn split(&mut self, is_end: bool, items: &mut Vec<Item>) {
@@ -161,35 +181,12 @@ impl Splitter {
             self.detect(is_end, items);
         }
 
-        let delimiter: &[u8] = match &self.delimiter {
-            Delimiter::Detect | Delimiter::None => b"",
-            Delimiter::LineFeed => b"\n",
-            Delimiter::Bytes(bytes) => bytes,
-        };
-
-        let mut ranges = Vec::new();
-        let mut start = 0;
-        while !delimiter.is_empty()
-            && let Some(at) = find(self.buffer.get(self.searched..).unwrap_or_default(), delimiter)
-        {
-            let end = self.searched + at;
-            let is_crlf = self.delimiter == Delimiter::LineFeed
-                && self.buffer.get(start..end).is_some_and(|line| line.ends_with(b"\r"));
-            ranges.push(start..end - usize::from(is_crlf));
-            start = end + delimiter.len();
-            self.searched = start;
-        }
-
-        if is_end && start < self.buffer.len() {
-            ranges.push(start..self.buffer.len());
-            start = self.buffer.len();
-        }
-
-        if start > 0 {
-            let rest = self.buffer.split_off(start);
+        let complete = self.find_complete_lines(is_end);
+        if complete.end > 0 {
+            let rest = self.buffer.split_off(complete.end);
             let lines = Bytes::from(std::mem::replace(&mut self.buffer, rest));
-            for range in ranges {
-                if self.limit < range.len() {
+            for range in complete.ranges {
+                if range.len() > self.limit {
                     return items.push(Item::TooLarge);
                 }
                 items.push(Item::Line(lines.slice(range)));
@@ -197,12 +194,40 @@ impl Splitter {
         }
 
         // The buffer may end with the first part of a delimiter, or with the CR of a CRLF.
-        let slack = delimiter.len().max(1);
-        self.searched =
-            if delimiter.is_empty() { 0 } else { self.buffer.len().saturating_sub(slack) };
-        if self.limit < self.buffer.len().saturating_sub(slack) {
+        let delimiter = self.delimiter.bytes();
+        let next_line_min_len = self.buffer.len().saturating_sub(delimiter.len().max(1));
+        if next_line_min_len > self.limit {
             items.push(Item::TooLarge);
         }
+
+        // A delimiter that is detected later may be anywhere in the buffer.
+        self.searched = if delimiter.is_empty() { 0 } else { next_line_min_len };
+    }
+
+    /// At the end of the input, the last line needs no delimiter.
+    fn find_complete_lines(&self, is_end: bool) -> CompleteLines {
+        let delimiter = self.delimiter.bytes();
+        let mut ranges = Vec::new();
+        let mut line_start = 0;
+        let mut search_from = self.searched;
+
+        while !delimiter.is_empty()
+            && let Some(at) = find(self.buffer.get(search_from..).unwrap_or_default(), delimiter)
+        {
+            let line_end = search_from + at;
+            let is_crlf = self.delimiter == Delimiter::LineFeed
+                && self.buffer.get(line_start..line_end).is_some_and(|line| line.ends_with(b"\r"));
+            ranges.push(line_start..line_end - usize::from(is_crlf));
+
+            line_start = line_end + delimiter.len();
+            search_from = line_start;
+        }
+
+        if is_end && line_start < self.buffer.len() {
+            ranges.push(line_start..self.buffer.len());
+            return CompleteLines { ranges, end: self.buffer.len() };
+        }
+        CompleteLines { ranges, end: line_start }
     }
 
     fn detect(&mut self, is_end: bool, items: &mut Vec<Item>) {
@@ -231,7 +256,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// How much input without a line feed is read before carriage returns count as line endings.
 const DETECTION_BYTES: usize = 1 << 20;
 
-const HIGH_SURROGATES: std::ops::Range<u16> = 0xd800..0xdc00;
+const HIGH_SURROGATES: Range<u16> = 0xd800..0xdc00;
 
 const CR_LINE_ENDINGS: &str = "the input has carriage returns but no line feed, so each carriage return \
      ends a record; to keep them in the record, use --delimiter '\\n'";

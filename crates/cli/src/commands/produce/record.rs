@@ -34,27 +34,28 @@ impl<'a> RecordParser<'a> {
     pub(super) fn parse(&self, line: &Bytes) -> Result<Option<OutgoingRecord>, Failure> {
         let args = self.args;
         let is_blank = line.trim_ascii().is_empty();
-        let mut record = OutgoingRecord::default();
-        match (&self.separator, args.input) {
-            _ if is_blank && (args.skip_blank_lines || args.input == InputFormat::Json) => {
-                return Ok(None);
-            }
-            (_, InputFormat::Json) => record = parse_json_record(line, args.keep_partition)?,
-            (None, _) => {
-                record.key = args.key.clone().map(Bytes::from);
-                record.value = Some(line.clone());
-            }
-            (Some(separator), _) => match find(line, separator) {
-                Some(at) => {
-                    record.key = Some(line.slice(..at));
-                    record.value = Some(line.slice(at + separator.len()..));
-                }
-                None if is_blank => return Ok(None),
-                None => return Err(missing_separator(line, separator)),
-            },
+        if is_blank && (args.skip_blank_lines || args.input == InputFormat::Json) {
+            return Ok(None);
         }
 
-        record.value = record.value.filter(|value| !(args.null && value.is_empty()));
+        let mut record = OutgoingRecord::default();
+        if args.input == InputFormat::Json {
+            record = parse_json_record(line, args.keep_partition)?;
+        } else if let Some(separator) = &self.separator {
+            let Some(at) = find(line, separator) else {
+                return if is_blank { Ok(None) } else { Err(missing_separator(line, separator)) };
+            };
+            record.key = Some(line.slice(..at));
+            record.value = Some(line.slice(at + separator.len()..));
+        } else {
+            record.key = args.key.clone().map(Bytes::from);
+            record.value = Some(line.clone());
+        }
+
+        if args.null && record.value.as_ref().is_some_and(Bytes::is_empty) {
+            record.value = None;
+        }
+
         let header = |(key, value): &(String, String)| {
             (Bytes::from(key.clone()), Some(Bytes::from(value.clone())))
         };
