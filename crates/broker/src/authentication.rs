@@ -178,14 +178,11 @@ impl ListenerAuth {
             issuer = Self::build_issuer(listener, security, &modules, old);
         }
 
-        let kerberos = mechanisms.contains(&Mechanism::Kerberos).then(|| {
-            let missing = "GSSAPI requires a login module with this node's principal and keytab";
-            let module = first_module(&modules, Mechanism::Kerberos).ok_or(missing)?;
-            KerberosAcceptor::new(module, &sasl.kerberos_rules)
-        });
-        let kerberos = kerberos
-            .transpose()
-            .map_err(|error: String| invalid_setting(listener, "sasl.jaas.config", &error));
+        let kerberos = if mechanisms.contains(&Mechanism::Kerberos) {
+            Self::build_kerberos(listener, security, &modules).map(Some)
+        } else {
+            Ok(None)
+        };
         let principal_rules = TlsNameRules::parse(&security.tls.principal_rules)
             .map_err(|error| invalid_setting(listener, "ssl.principal.mapping.rules", &error));
 
@@ -214,6 +211,19 @@ impl ListenerAuth {
         }
 
         Ok(auth)
+    }
+
+    fn build_kerberos(
+        listener: &str,
+        security: &ListenerSecurity,
+        modules: &LoginModules,
+    ) -> Result<KerberosAcceptor, String> {
+        let invalid = |error: String| invalid_setting(listener, "sasl.jaas.config", &error);
+        let Some(module) = first_module(modules, Mechanism::Kerberos) else {
+            let text = "GSSAPI requires a login module with this node's principal and keytab";
+            return Err(invalid(text.to_owned()));
+        };
+        KerberosAcceptor::new(module, &security.sasl.kerberos_rules).map_err(invalid)
     }
 
     /// The listener's identity provider, if it has one.
@@ -369,20 +379,24 @@ impl Authentication {
     pub(crate) fn initial_state(&self, connection: &ConnectionContext) -> AuthState {
         // The listener may have been removed since it accepted this connection. Its name then has no settings, or has
         // settings for another protocol.
-        let auth = self.listeners.load().get(&*connection.listener).cloned();
-        let protocol = |auth: &Option<Arc<ListenerAuth>>| {
-            auth.as_ref().map_or(SecurityProtocol::Plaintext, |it| it.settings.protocol)
-        };
-        let Some(auth) = auth.filter(|it| protocol(it).has_tls() == connection.tls.is_some())
-        else {
-            return AuthState::Failed(
+        let removed = || {
+            AuthState::Failed(
                 "the listener was removed, or its security settings have not been applied"
                     .to_owned(),
-            );
+            )
         };
+        let Some(auth) = self.listeners.load().get(&*connection.listener).cloned() else {
+            return removed();
+        };
+        // A PLAINTEXT listener has an entry, but no authentication setup.
+        let protocol =
+            auth.as_ref().map_or(SecurityProtocol::Plaintext, |auth| auth.settings.protocol);
+        if protocol.has_tls() != connection.tls.is_some() {
+            return removed();
+        }
 
         // Check the protocol, not the enabled mechanisms: a SASL listener without mechanisms rejects all clients.
-        if protocol(&auth).has_sasl() {
+        if protocol.has_sasl() {
             return AuthState::AwaitingHandshake;
         }
 
@@ -399,7 +413,7 @@ impl Authentication {
 
         let certificate = connection.tls.as_ref().and_then(|tls| tls.name.as_deref());
         let principal = match auth.zip(certificate) {
-            Some((auth, name)) if auth.settings.protocol == SecurityProtocol::Ssl => {
+            Some((auth, name)) if protocol == SecurityProtocol::Ssl => {
                 match auth.principal_rules.apply(name) {
                     Ok(name) => Principal::user(&name),
                     Err(error) => return AuthState::Failed(error.to_string()),

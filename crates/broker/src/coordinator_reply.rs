@@ -42,23 +42,21 @@ where
 {
     let mut ready = Vec::with_capacity(pending.len());
     let mut pending = pending.into_iter();
-    while let Some(next) = pending.next() {
-        let wait = match next {
-            CoordinatorResponse::Ready(response) => {
-                ready.push(response);
-                continue;
+    let first_wait = loop {
+        match pending.next() {
+            Some(CoordinatorResponse::Ready(response)) => ready.push(response),
+            Some(CoordinatorResponse::Pending(wait)) => break wait,
+            None => return Reply::Now(respond(ready)),
+        }
+    };
+
+    Reply::Later(Box::pin(async move {
+        for next in std::iter::once(CoordinatorResponse::Pending(first_wait)).chain(pending) {
+            match next.wait().await {
+                Some(response) => ready.push(response),
+                None => return Reply::Close(STOPPED.into()),
             }
-            CoordinatorResponse::Pending(wait) => wait,
-        };
-        return Reply::Later(Box::pin(async move {
-            for next in std::iter::once(CoordinatorResponse::Pending(wait)).chain(pending) {
-                match next.wait().await {
-                    Some(response) => ready.push(response),
-                    None => return Reply::Close(STOPPED.into()),
-                }
-            }
-            Reply::Now(respond(ready))
-        }));
-    }
-    Reply::Now(respond(ready))
+        }
+        Reply::Now(respond(ready))
+    }))
 }

@@ -367,6 +367,7 @@ impl Dispatcher {
             return Err("this broker's metadata is stale because of a hung disk".into());
         }
 
+        // The API and its version determine the format of the header, so read them before decoding all of it.
         let mut peek = Reader::new(frame.clone());
         let key = peek.i16("request_api_key").map_err(|error| header_error(&error))?;
         let version = peek.i16("request_api_version").map_err(|error| header_error(&error))?;
@@ -399,7 +400,9 @@ impl Dispatcher {
             session.client.set_principal(identity.principal.as_str());
         }
 
+        // The frame arrived before this call, if it waited to be handled together with others.
         let waited_nanos = u64::try_from(connection.coalescing_time().as_nanos()).unwrap_or(0);
+        let arrived = MonoTime::from_nanos(received.as_nanos().saturating_sub(waited_nanos));
         let ctx = RequestContext {
             api,
             version,
@@ -410,7 +413,7 @@ impl Dispatcher {
             peer: connection.peer,
             connection: connection.clone(),
             bytes: u64::try_from(frame.len()).unwrap_or(u64::MAX),
-            received: MonoTime::from_nanos(received.as_nanos().saturating_sub(waited_nanos)),
+            received: arrived,
             started: received,
             forwarded: false,
             fetch_header_tags,

@@ -464,6 +464,8 @@ impl Node {
         Box::pin(self.stop_components(timeout))
     }
 
+    /// Returns whether all logs were closed cleanly.
+    ///
     /// An `async move` block would not capture the fields that it does not use, and so stop the control plane too early.
     async fn stop_components(self, timeout: Duration) -> bool {
         let NodeComponents { node, controllers, quorum, replicas, coordinators, .. } =
@@ -507,18 +509,22 @@ impl Node {
         self.housekeeping.stop().await;
 
         let replicas = replicas.clone();
-        let handle = quorum.clone();
+        let quorum = quorum.clone();
         let publisher = self.publisher;
-        let quorum = self.quorum;
+        let quorum_thread = self.quorum;
         let mover = self.mover;
         let closed = tokio::task::spawn_blocking(move || {
             mover.stop();
             replicas.cleaner.stop();
             replicas.scrub.stop();
             publisher.stop();
-            handle.stop();
-            let unclean = (!quorum.join()).then(|| handle.disk_space().dir());
-            replicas.directories.shut_down(epoch, unclean) && unclean.is_none()
+            quorum.stop();
+            let is_metadata_clean = quorum_thread.join();
+
+            // If the metadata log failed to close, its directory gets no clean-shutdown marker.
+            let unclean_dir = (!is_metadata_clean).then(|| quorum.disk_space().dir());
+            let is_data_clean = replicas.directories.shut_down(epoch, unclean_dir);
+            is_data_clean && is_metadata_clean
         });
         closed.await.unwrap_or(false)
     }

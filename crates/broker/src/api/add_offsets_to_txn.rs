@@ -24,11 +24,10 @@ pub(crate) fn handle(
         return Reply::Now(AddOffsetsToTxnResponse { error_code, ..Default::default() });
     }
 
-    let producer = ProducerId::from_wire(request.producer_id);
-    let producer = producer.zip(ProducerEpoch::from_wire(request.producer_epoch));
-    let topic = TopicName::parse(OFFSETS_TOPIC).ok();
-    let pending = match producer.zip(topic) {
-        Some((producer, topic)) => {
+    let producer_id = ProducerId::from_wire(request.producer_id);
+    let producer = producer_id.zip(ProducerEpoch::from_wire(request.producer_epoch));
+    let pending = match (producer, TopicName::parse(OFFSETS_TOPIC)) {
+        (Some(producer), Ok(topic)) => {
             let partition =
                 TopicPartition::new(topic, coordinators.groups.partition_for(&request.group_id));
             coordinators.transactions.submit(Request::AddPartitions(AddPartitionsToTxn {
@@ -38,7 +37,7 @@ pub(crate) fn handle(
                 version: TransactionVersion::V0,
             }))
         }
-        None => CoordinatorResponse::Ready(Response::AddPartitions(Err(
+        _ => CoordinatorResponse::Ready(Response::AddPartitions(Err(
             TxnError::InvalidProducerIdMapping,
         ))),
     };

@@ -37,16 +37,7 @@ pub(crate) fn handle(
     request: AddPartitionsToTxnRequest,
 ) -> Reply<AddPartitionsToTxnResponse> {
     let version = ctx.version;
-    let transactions = match version < FIRST_BROKER_VERSION {
-        true => vec![AddPartitionsToTxnTransaction {
-            transactional_id: request.v3_and_below_transactional_id,
-            producer_id: request.v3_and_below_producer_id,
-            producer_epoch: request.v3_and_below_producer_epoch,
-            verify_only: false,
-            topics: request.v3_and_below_topics,
-        }],
-        false => request.transactions,
-    };
+    let transactions = into_transactions(request, version);
     if let Err(code) = authorize(ctx, &transactions) {
         return Reply::Now(error_response(version, &transactions, code));
     }
@@ -59,7 +50,8 @@ pub(crate) fn handle(
             Ok(partitions) => {
                 send_to_coordinator(coordinators, version, &transaction, partitions.clone())
             }
-            // Skip the coordinator if any partition of the transaction is unknown or unauthorized.
+            // Skip the coordinator if any partition of the transaction is unknown or unauthorized. The placeholder
+            // keeps `pending` aligned with `resolved`, and is ignored.
             Err(_) => CoordinatorResponse::Ready(Response::AddPartitions(Ok(()))),
         });
         resolved.push((transaction, partitions));
@@ -85,6 +77,23 @@ pub(crate) fn handle(
             ..Default::default()
         }
     })
+}
+
+/// Extracts the transactions from a request of any version.
+fn into_transactions(
+    request: AddPartitionsToTxnRequest,
+    version: i16,
+) -> Vec<AddPartitionsToTxnTransaction> {
+    if version >= FIRST_BROKER_VERSION {
+        return request.transactions;
+    }
+    vec![AddPartitionsToTxnTransaction {
+        transactional_id: request.v3_and_below_transactional_id,
+        producer_id: request.v3_and_below_producer_id,
+        producer_epoch: request.v3_and_below_producer_epoch,
+        verify_only: false,
+        topics: request.v3_and_below_topics,
+    }]
 }
 
 /// The error for a partition of a transaction that was not sent to its coordinator. `name` is `None` if it is invalid.
@@ -133,7 +142,8 @@ fn client_response(result: Option<AddPartitionsToTxnResult>) -> AddPartitionsToT
     }
 }
 
-/// Returns all requested partitions, or fails with the ones that are unknown or unauthorized.
+/// Returns all requested partitions, or fails with the ones that are unknown or unauthorized. An invalid topic name or
+/// partition index also fails the call, but has no entry in the error.
 fn resolve_partitions(
     image: &ClusterImage,
     ctx: &RequestContext,
@@ -151,17 +161,15 @@ fn resolve_partitions(
                 continue;
             };
 
-            let topic = image.topic(&partition.topic);
-            let exists =
-                topic.is_some_and(|topic| topic.partitions.contains_key(&partition.partition));
-            let missing = ErrorCode::UnknownTopicOrPartition;
-            match authorized.and(if exists { Ok(()) } else { Err(missing) }) {
-                Ok(()) => {
-                    found.insert(partition);
-                }
-                Err(code) => {
-                    failed.insert(partition, code);
-                }
+            let exists = image
+                .topic(&partition.topic)
+                .is_some_and(|known| known.partitions.contains_key(&partition.partition));
+            if let Err(code) = authorized {
+                failed.insert(partition, code);
+            } else if exists {
+                found.insert(partition);
+            } else {
+                failed.insert(partition, ErrorCode::UnknownTopicOrPartition);
             }
         }
     }

@@ -180,21 +180,24 @@ pub(crate) fn handle<Q: AlterRequest>(
     let names: Vec<ResourceKey> =
         resources.iter().map(|resource| (resource.kind, Str::from(resource.name))).collect();
 
+    // The controller gets the resources that have no local result.
     let mut to_forward = request.clone();
-    let mut results = local.iter();
-    to_forward.retain(|| results.next().is_some_and(Option::is_none));
-    let all_local = local.iter().all(Option::is_some);
+    let mut local_results = local.iter();
+    to_forward.retain(|| local_results.next().is_some_and(Option::is_none));
 
-    let is_security_change = |(resource, local): (_, &LocalResult)| {
-        local.is_none() && affects_security_configs(resource)
-    };
-    let needs_reload =
-        !request.validate_only() && resources.iter().zip(&local).any(is_security_change);
+    // As in Kafka, setting a key store's or trust store's path to the same value reloads the file.
+    let needs_reload = !request.validate_only()
+        && resources
+            .iter()
+            .zip(&local)
+            .any(|(resource, result)| result.is_none() && affects_security_configs(resource));
     let parts_to_reload = needs_reload.then(|| parts.clone());
 
+    let all_local = local.iter().all(Option::is_some);
     let assemble = move |remote: Option<Q::Response>| {
-        // As in Kafka, setting a key store's or trust store's path to the same value reloads the file.
-        parts_to_reload.iter().for_each(|parts| apply_security(parts));
+        if let Some(parts) = &parts_to_reload {
+            apply_security(parts);
+        }
         let remote = remote.map(Q::into_results).unwrap_or_default();
         Q::response(merge_results(names, local, remote))
     };

@@ -93,37 +93,13 @@ fn versions_response(
     kind: ListenerKind,
     version: i16,
 ) -> ApiVersionsResponse {
-    let mut advertised = api::advertised_versions(kind);
-    if !node.layers.load().is_client_telemetry_enabled() {
-        advertised.retain(|(api, ..)| {
-            !matches!(api, ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry)
-        });
-    }
-
-    let local = advertised.into_iter().map(|(api, min_version, max_version)| {
-        (api, ApiVersion { api_key: api.key(), min_version, max_version })
-    });
-    let controller = (kind == ListenerKind::Broker).then_some(forwarder);
-    let mut api_keys: Vec<_> = match controller.and_then(Forwarder::api_versions) {
-        Some(controller) => {
-            local.filter_map(|(api, local)| common_versions(api, local, &controller)).collect()
-        }
-        None => local.map(|(_, local)| local).collect(),
-    };
-
-    if kind == ListenerKind::Controller {
-        // This tells other controllers and `ottla migrate` that the node is not Kafka.
-        api_keys.push(ApiVersion {
-            api_key: PEER_API,
-            min_version: 0,
-            max_version: INQUIRY_VERSION,
-        });
-    }
+    let api_keys = supported_apis(node, forwarder, kind);
 
     let image = node.image.load();
     let levels = image.features().iter().map(|(name, level)| (name.clone(), *level));
-    let kraft = Some(quorum.kraft_version()).filter(|level| *level >= 1);
-    let levels = levels.chain(kraft.map(|level| ("kraft.version".to_owned(), level)));
+    let kraft_version = quorum.kraft_version();
+    let kraft = (kraft_version >= 1).then(|| ("kraft.version".to_owned(), kraft_version));
+    let levels = levels.chain(kraft);
 
     ApiVersionsResponse {
         api_keys,
@@ -147,6 +123,39 @@ fn versions_response(
             .collect(),
         ..Default::default()
     }
+}
+
+/// The APIs of a listener of this kind. A broker limits their versions to the controller's, once it knows them.
+fn supported_apis(
+    node: &NodeContext,
+    forwarder: &Forwarder,
+    kind: ListenerKind,
+) -> Vec<ApiVersion> {
+    let mut advertised = api::advertised_versions(kind);
+    if !node.layers.load().is_client_telemetry_enabled() {
+        advertised.retain(|(api, ..)| {
+            !matches!(api, ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry)
+        });
+    }
+
+    let controller_versions = match kind {
+        ListenerKind::Broker => forwarder.api_versions(),
+        ListenerKind::Controller => None,
+    };
+    let mut apis = Vec::with_capacity(advertised.len());
+    for (api, min_version, max_version) in advertised {
+        let local = ApiVersion { api_key: api.key(), min_version, max_version };
+        match &controller_versions {
+            Some(controller) => apis.extend(common_versions(api, local, controller)),
+            None => apis.push(local),
+        }
+    }
+
+    if kind == ListenerKind::Controller {
+        // This tells other controllers and `ottla migrate` that the node is not Kafka.
+        apis.push(ApiVersion { api_key: PEER_API, min_version: 0, max_version: INQUIRY_VERSION });
+    }
+    apis
 }
 
 /// The versions to advertise for an API. For a forwarded API, these are the versions that the controller also supports.

@@ -25,6 +25,13 @@ use crate::request::{Reply, RequestContext};
 /// First version in which members generate their own ids.
 const CLIENT_MEMBER_ID_VERSION: i16 = 1;
 
+/// The member epoch of a request that joins the group.
+const JOIN_EPOCH: i32 = 0;
+/// The member epoch of a request that leaves the group.
+const LEAVE_EPOCH: i32 = -1;
+/// The member epoch with which a static member leaves the group temporarily.
+const STATIC_LEAVE_EPOCH: i32 = -2;
+
 pub(crate) fn handle(
     node: &Arc<NodeContext>,
     coordinators: &Arc<Coordinators>,
@@ -79,23 +86,24 @@ fn validate_request(
     let invalid = |text| Err(Rejection::with_static_message(ErrorCode::InvalidRequest, text));
     let epoch = request.member_epoch;
     let is_blank = |text: &str| text.trim().is_empty();
-    let blank = |text: &Option<Str>| text.as_ref().is_some_and(|text| is_blank(text));
+    let is_set_but_blank = |text: &Option<Str>| text.as_ref().is_some_and(|text| is_blank(text));
 
-    let needs_id = version >= CLIENT_MEMBER_ID_VERSION || epoch > 0 || epoch == -1;
+    let needs_id =
+        version >= CLIENT_MEMBER_ID_VERSION || epoch > JOIN_EPOCH || epoch == LEAVE_EPOCH;
     if needs_id && is_blank(&request.member_id) {
         return invalid("MemberId can't be empty.");
     }
     if is_blank(&request.group_id) {
         return invalid("GroupId can't be empty.");
     }
-    if blank(&request.instance_id) {
+    if is_set_but_blank(&request.instance_id) {
         return invalid("InstanceId can't be empty.");
     }
-    if blank(&request.rack_id) {
+    if is_set_but_blank(&request.rack_id) {
         return invalid("RackId can't be empty.");
     }
 
-    if epoch == 0 {
+    if epoch == JOIN_EPOCH {
         if request.rebalance_timeout_ms == -1 {
             return invalid("RebalanceTimeoutMs must be provided in first request.");
         }
@@ -108,26 +116,30 @@ fn validate_request(
                  (re-)joining.",
             );
         }
-    } else if epoch == -2 && request.instance_id.is_none() {
+    } else if epoch == STATIC_LEAVE_EPOCH && request.instance_id.is_none() {
         return invalid("InstanceId can't be null.");
-    } else if epoch < -2 {
+    } else if epoch < STATIC_LEAVE_EPOCH {
         return invalid("MemberEpoch is invalid.");
     }
 
-    let is_supported = |name: &str| assignors.iter().any(|assignor| assignor == name);
     match &request.server_assignor {
-        Some(name) if !is_supported(name) => {
-            // The error message lists the assignors in the iteration order of Kafka's hash set.
-            let all: Vec<&str> =
-                ["uniform", "range"].into_iter().filter(|n| is_supported(n)).collect();
-            let name = &**name;
-            let all = all.join(", ");
-            let text =
-                format!("ServerAssignor {name} is not supported. Supported assignors: {all}.");
-            Err(Rejection::with_message(ErrorCode::UnsupportedAssignor, text))
-        }
-        _ => Ok(()),
+        Some(name) => validate_assignor(name, assignors),
+        None => Ok(()),
     }
+}
+
+fn validate_assignor(name: &str, assignors: &[String]) -> Result<(), Rejection> {
+    let is_supported = |name: &str| assignors.iter().any(|assignor| assignor == name);
+    if is_supported(name) {
+        return Ok(());
+    }
+
+    // The error message lists the assignors in the iteration order of Kafka's hash set.
+    let supported: Vec<&str> =
+        ["uniform", "range"].into_iter().filter(|name| is_supported(name)).collect();
+    let supported = supported.join(", ");
+    let text = format!("ServerAssignor {name} is not supported. Supported assignors: {supported}.");
+    Err(Rejection::with_message(ErrorCode::UnsupportedAssignor, text))
 }
 
 fn to_heartbeat(
@@ -149,9 +161,9 @@ fn to_heartbeat(
         group: group.clone(),
         member: member.into(),
         beat: match request.member_epoch {
-            0 => HeartbeatKind::Join,
-            -1 => HeartbeatKind::Leave,
-            -2 => HeartbeatKind::LeaveForNow,
+            JOIN_EPOCH => HeartbeatKind::Join,
+            LEAVE_EPOCH => HeartbeatKind::Leave,
+            STATIC_LEAVE_EPOCH => HeartbeatKind::LeaveForNow,
             epoch => HeartbeatKind::Stay(Epoch(epoch)),
         },
         instance: request.instance_id.map(|id| id.as_str().into()),

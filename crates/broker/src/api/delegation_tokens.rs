@@ -52,21 +52,21 @@ pub(crate) fn create(
 ) -> Reply<CreateDelegationTokenResponse> {
     let requester = ctx.permissions.identity.principal.clone();
     let version = ctx.version;
-    let name = request.owner_principal_name.as_deref().filter(|name| !name.is_empty());
-    let owner = name.map_or_else(
-        || requester.to_string(),
-        |name| format!("{}:{name}", request.owner_principal_type.as_deref().unwrap_or_default()),
-    );
+    let owner = match request.owner_principal_name.as_deref() {
+        None | Some("") => requester.to_string(),
+        Some(name) => {
+            format!("{}:{name}", request.owner_principal_type.as_deref().unwrap_or_default())
+        }
+    };
     let is_for_requester = owner == requester.as_str();
 
-    let may_create = || {
-        is_for_requester
-            || ctx.permissions.allows(Operation::CreateTokens, ResourceType::User, &owner)
-    };
-    let checked = check_token_requests_allowed(parts, ctx).and_then(|()| match may_create() {
-        true => Ok(()),
-        false => Err(ErrorCode::DelegationTokenAuthorizationFailed),
+    let checked = check_token_requests_allowed(parts, ctx).and_then(|()| {
+        let may_create = is_for_requester
+            || ctx.permissions.allows(Operation::CreateTokens, ResourceType::User, &owner);
+        if may_create { Ok(()) } else { Err(ErrorCode::DelegationTokenAuthorizationFailed) }
     });
+
+    // A broker forwards a permitted request. A denied one gets its error response below, as on a controller.
     if checked.is_ok() && ctx.kind == ListenerKind::Broker {
         return forward(&parts.forwarder, ctx, request);
     }

@@ -27,14 +27,8 @@ pub(crate) fn handle(
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let deadline = node.clock.now().after(timeout);
 
-    let mut targets = Vec::new();
-    for topic in &request.topics {
-        let hosted = replicas.partitions.find(None, &topic.name);
-        targets.extend(topic.partitions.iter().map(|requested| {
-            let partition = hosted.as_ref()?.partition_from_wire(requested.partition_index)?;
-            partition.deletion_end_offset(requested.offset).map(|end| (partition, end))
-        }));
-    }
+    // Resolve the offsets before the wait, so that records produced during it are kept.
+    let targets = deletion_targets(replicas, &request);
     let ends: Vec<_> = targets.iter().map(|target| target.as_ref().map(|(_, end)| *end)).collect();
     let pending = PendingCommits::for_offsets(targets.into_iter().flatten());
 
@@ -42,11 +36,12 @@ pub(crate) fn handle(
     let replicas = replicas.clone();
     let ctx = ctx.clone();
     let Some(pending) = pending else {
-        let deletion = Deletion::start(&node, &replicas, &ctx, &request, &ends, false);
-        return match deletion.replicating.is_empty() {
-            true => Reply::Now(deletion.response),
-            false => Reply::later(deletion.finish(node, deadline)),
-        };
+        let timed_out = false;
+        let deletion = Deletion::start(&node, &replicas, &ctx, &request, &ends, timed_out);
+        if deletion.replicating.is_empty() {
+            return Reply::Now(deletion.response);
+        }
+        return Reply::later(deletion.finish(node, deadline));
     };
 
     Reply::later(async move {
@@ -57,12 +52,38 @@ pub(crate) fn handle(
     })
 }
 
+/// Each requested partition with the offset to delete up to, in request order. An entry is `None` if this broker does
+/// not lead the partition, or if the offset is out of range.
+fn deletion_targets(
+    replicas: &ReplicaManager,
+    request: &DeleteRecordsRequest,
+) -> Vec<Option<(Arc<Partition>, Offset)>> {
+    let mut targets = Vec::new();
+    for topic in &request.topics {
+        let hosted = replicas.partitions.find(None, &topic.name);
+        targets.extend(topic.partitions.iter().map(|requested| {
+            let partition = hosted.as_ref()?.partition_from_wire(requested.partition_index)?;
+            let end = partition.deletion_end_offset(requested.offset)?;
+            Some((partition, end))
+        }));
+    }
+    targets
+}
+
 /// A DeleteRecords request that this leader has applied, and that may still have to wait for the followers.
 struct Deletion {
     response: DeleteRecordsResponse,
-    /// Partitions whose followers still have the deleted records, each with its position in the response and its new
-    /// log start offset.
-    replicating: Vec<((usize, usize), Arc<Partition>, Offset)>,
+    replicating: Vec<ReplicatingDeletion>,
+}
+
+/// A partition whose followers still have the deleted records.
+struct ReplicatingDeletion {
+    /// The position of the topic in the response.
+    topic_position: usize,
+    /// The position of the partition within that topic.
+    partition_position: usize,
+    partition: Arc<Partition>,
+    log_start: Offset,
 }
 
 impl Deletion {
@@ -89,11 +110,17 @@ impl Deletion {
                 let deleted = authorized
                     .and_then(|()| delete(replicas, ctx, &topic.name, requested, end, timed_out));
                 let (low_watermark, error_code) = match deleted {
-                    Ok((partition, start)) => {
-                        if low_watermark(node, &partition) != Ok(start) {
-                            replicating.push(((topics.len(), partitions.len()), partition, start));
+                    Ok((partition, log_start)) => {
+                        let is_replicated = low_watermark(node, &partition) == Ok(log_start);
+                        if !is_replicated {
+                            replicating.push(ReplicatingDeletion {
+                                topic_position: topics.len(),
+                                partition_position: partitions.len(),
+                                partition,
+                                log_start,
+                            });
                         }
-                        (start.to_wire(), 0)
+                        (log_start.to_wire(), ErrorCode::None.code())
                     }
                     Err(code) => (-1, code.code()),
                 };
@@ -113,9 +140,12 @@ impl Deletion {
 
     async fn finish(self, node: Arc<NodeContext>, deadline: MonoTime) -> DeleteRecordsResponse {
         let Self { mut response, replicating } = self;
-        for ((topic, index), partition, start) in replicating {
-            let result = wait_for_low_watermark(&node, &partition, start, deadline).await;
-            let entry = response.topics.get_mut(topic).and_then(|t| t.partitions.get_mut(index));
+        for ReplicatingDeletion { topic_position, partition_position, partition, log_start } in
+            replicating
+        {
+            let result = wait_for_low_watermark(&node, &partition, log_start, deadline).await;
+            let topic = response.topics.get_mut(topic_position);
+            let entry = topic.and_then(|topic| topic.partitions.get_mut(partition_position));
             if let (Some(entry), Err(code)) = (entry, result) {
                 entry.low_watermark = -1;
                 entry.error_code = code.code();
@@ -150,6 +180,8 @@ fn low_watermark(node: &NodeContext, partition: &Partition) -> Result<Offset, Er
     partition.low_watermark(|node| image.is_active(node))
 }
 
+/// Deletes one partition's records on this broker, and returns the partition and its new log start offset. `end` and
+/// `timed_out` are as for [`Deletion::start`].
 fn delete(
     replicas: &ReplicaManager,
     ctx: &RequestContext,
@@ -176,7 +208,8 @@ fn delete(
         _ => requested.offset,
     };
 
-    // For a restore. A wrong offset stops the imports, so it needs the same permission as `ottla.tier.source`.
+    // For a restore, the log of a read-only partition may be moved beyond its end. A wrong offset stops the imports, so
+    // this needs the same permission as `ottla.tier.source`.
     if leader.is_read_only()
         && Offset::from_wire(offset) > Some(leader.high_watermark())
         && ctx.permissions.allows(Operation::Alter, ResourceType::Cluster, CLUSTER_NAME)

@@ -32,24 +32,24 @@ pub(crate) fn handle(
         request.topics.iter().map(|topic| topic.name.to_string()).collect()
     };
 
-    let start = request.cursor.as_ref().map(|c| (c.topic_name.to_string(), c.partition_index));
     // A cursor must point at one of the requested topics.
-    let is_unrequested = |topic: &String| !request.topics.is_empty() && !names.contains(topic);
-    if start.as_ref().is_some_and(|(topic, partition)| *partition < 0 || is_unrequested(topic)) {
-        return Reply::Now(invalid_cursor_response(&request.topics));
+    if let Some(start) = &request.cursor {
+        let is_requested = request.topics.is_empty() || names.contains(start.topic_name.as_str());
+        if start.partition_index < 0 || !is_requested {
+            return Reply::Now(invalid_cursor_response(&request.topics));
+        }
     }
 
-    let limit = node.config.load().fetch.describe_partitions_max;
-    let mut remaining = usize::try_from(request.response_partition_limit.max(1))
-        .unwrap_or(1)
-        .min(usize::try_from(limit).unwrap_or(usize::MAX));
+    let configured_max = node.config.load().fetch.describe_partitions_max;
+    let requested_max = usize::try_from(request.response_partition_limit.max(1)).unwrap_or(1);
+    let mut remaining = requested_max.min(usize::try_from(configured_max).unwrap_or(usize::MAX));
 
     let mut response = DescribeTopicPartitionsResponse::default();
     let mut denied = Vec::new();
     for name in names {
-        let first = match &start {
-            Some((topic, _)) if name < *topic => continue,
-            Some((topic, partition)) if name == *topic => *partition,
+        let first_partition = match &request.cursor {
+            Some(start) if name.as_str() < start.topic_name.as_str() => continue,
+            Some(start) if name == start.topic_name.as_str() => start.partition_index,
             _ => 0,
         };
 
@@ -66,7 +66,7 @@ pub(crate) fn handle(
             continue;
         };
 
-        let (entry, next) = describe(&image, topic, ctx, first, remaining);
+        let (entry, next) = describe(&image, topic, ctx, first_partition, remaining);
         remaining -= entry.partitions.len();
         response.topics.push(entry);
         if let Some(next) = next {

@@ -51,6 +51,8 @@ pub(crate) fn handle(
         return pending.reply(move |response| to_wire(response, version));
     }
 
+    // Without a lease, that response may come from stale state. Discard it, confirm that this broker is still the
+    // coordinator, and submit the request again.
     let partition = transactions.partition_for(id);
     let parts = parts.clone();
     Reply::later(async move {

@@ -39,13 +39,19 @@ mod watch;
 
 /// First version in which consumers may fetch from a follower (KIP-392).
 const FETCH_FROM_FOLLOWER_VERSION: i16 = 11;
+/// First version that identifies topics by id (KIP-516).
+const TOPIC_IDS_VERSION: i16 = 13;
+
+/// The values of the `first` argument of [`PendingFetch::read`].
+const FIRST_READ: bool = true;
+const REPEATED_READ: bool = false;
 
 pub(crate) fn handle(
     parts: &Arc<NodeParts>,
     ctx: &RequestContext,
     request: FetchRequest,
 ) -> Reply<FetchResponse> {
-    let uses_ids = ctx.version >= 13;
+    let uses_ids = ctx.version >= TOPIC_IDS_VERSION;
     let (targets, forgotten) = parse_targets(&request, uses_ids);
     let now = parts.node.clock.now();
     let FetchRequest { session_id, session_epoch, .. } = request;
@@ -65,9 +71,9 @@ pub(crate) fn handle(
     crate::long_request::prepare(context.targets().len(), 0);
     let mut fetch = PendingFetch::new(parts, ctx, &request, context, now);
 
-    let is_follower = fetch.replica.is_some() && fetch.denied == DeniedTopics::Nothing;
+    let is_authorized_follower = fetch.replica.is_some() && fetch.denied == DeniedTopics::Nothing;
     if let Some(tags) = ctx.fetch_header_tags.clone()
-        && is_follower
+        && is_authorized_follower
     {
         match ReadAheadPositions::from_header_tags(tags) {
             Ok(positions) => fetch.read_ahead = Some(positions),
@@ -78,18 +84,21 @@ pub(crate) fn handle(
     let deadline =
         now.after(Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)));
     let no_wait = request.max_wait_ms <= 0;
+
+    // A caught-up consumer will probably wait. Watching its partitions from the first read on saves a second read.
     let mut watch =
         (!no_wait && fetch.is_caught_up_consumer()).then(|| PartitionWatch::new(&fetch));
     let mut read = match &mut watch {
-        Some(watch) => watch.read_active(&fetch, true),
-        None => fetch.read(true),
+        Some(watch) => watch.read_active(&fetch, FIRST_READ),
+        None => fetch.read(FIRST_READ),
     };
 
+    // Skip the long poll if the page cache had enough data.
     if read.uncached.is_empty() && (no_wait || fetch.is_ready_to_respond(&read)) {
         if let Some(watch) = watch {
             read = watch.add_idle(&fetch, read);
         }
-        return match fetch.pending_commits(&read, true) {
+        return match fetch.pending_commits(&read, LongPoll::Skipped) {
             None => Reply::Now(fetch.build_response(read)),
             Some(pending) => Reply::later(fetch.respond_after(pending)),
         };
@@ -97,14 +106,16 @@ pub(crate) fn handle(
 
     let uncached = read.uncached;
     Reply::later(async move {
+        // The data that the first read skipped may be enough, once it is loaded from disk.
         if !uncached.is_empty() {
             fetch.parts.disk_reads.load(uncached).await;
-            let read = fetch.read(false);
+            let read = fetch.read(REPEATED_READ);
             if no_wait || fetch.is_ready_to_respond(&read) {
-                return fetch.respond_when_committed(read, true).await;
+                return fetch.respond_when_committed(read, LongPoll::Skipped).await;
             }
         }
 
+        // Only a follower tracks changed partitions.
         let mut read = match fetch.changed.clone() {
             Some(changed) => fetch.wait_as_replica(&changed, deadline).await,
             None => fetch.wait_for_data(watch, deadline).await,
@@ -112,10 +123,10 @@ pub(crate) fn handle(
 
         // The client chooses how long to wait, and its permissions may have been revoked meanwhile.
         if fetch.reauthorize() {
-            read = fetch.read(false);
+            read = fetch.read(REPEATED_READ);
         }
 
-        fetch.respond_when_committed(read, false).await
+        fetch.respond_when_committed(read, LongPoll::Finished).await
     })
 }
 
@@ -271,6 +282,13 @@ struct PendingFetch {
     min_bytes: usize,
 }
 
+/// Whether a fetch has waited for new records before it responds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LongPoll {
+    Skipped,
+    Finished,
+}
+
 /// Result of reading all partitions once.
 #[derive(Default)]
 struct ReadResult {
@@ -354,7 +372,7 @@ impl PendingFetch {
         read
     }
 
-    /// Reads one partition for a response that already has `bytes_read`.
+    /// Reads one partition for a response that already has `bytes_read`. `first` is as for [`Self::read`].
     fn read_partition(
         &self,
         partition: &Arc<Partition>,
@@ -370,19 +388,7 @@ impl PendingFetch {
             partition.subscribe(changed, &target.key)?;
         }
 
-        let reader = match self.replica {
-            None => ReaderKind::Consumer {
-                may_read_follower: self.ctx.version >= FETCH_FROM_FOLLOWER_VERSION,
-            },
-            Some(replica) if replica.is_stale => return Err(ErrorCode::NotLeaderOrFollower),
-            Some(replica) => {
-                let state = if first { replica.to_follower_fetch(&target.params) } else { None };
-                ReaderKind::Replica(
-                    replica.node,
-                    state.map(|state| (state, self.parts.node.clock.now())),
-                )
-            }
-        };
+        let reader = self.reader_kind(target, first)?;
 
         let throttled = self.replica.is_some()
             && partition.is_throttled(QuotaSide::Leader, self.parts.node.id());
@@ -416,7 +422,9 @@ impl PendingFetch {
 
         let mut read = self.read_records(partition, &spec, bytes_read)?;
         read.throttled = throttled;
+        // The limit of 0 bytes does not mean that the response is full.
         read.full &= !omits_records;
+        // A follower that reads ahead still has unsynced records.
         read.caught_up &= read_ahead.is_none();
         read.is_reassignment = read.bytes() > 0
             && self.replica.is_some_and(|replica| {
@@ -424,6 +432,23 @@ impl PendingFetch {
             });
         read.preferred_read_replica = preferred;
         Ok(read)
+    }
+
+    /// Who is reading. A follower's first read also reports its fetch state to the partition.
+    fn reader_kind(&self, target: &FetchTarget, first: bool) -> Result<ReaderKind, ErrorCode> {
+        let Some(replica) = self.replica else {
+            let may_read_follower = self.ctx.version >= FETCH_FROM_FOLLOWER_VERSION;
+            return Ok(ReaderKind::Consumer { may_read_follower });
+        };
+        if replica.is_stale {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+
+        let state = if first { replica.to_follower_fetch(&target.params) } else { None };
+        Ok(ReaderKind::Replica(
+            replica.node,
+            state.map(|state| (state, self.parts.node.clock.now())),
+        ))
     }
 
     /// Authorizes the topics again, and returns whether the result has changed.
@@ -507,10 +532,12 @@ impl PendingFetch {
     /// Returns the commits to wait for before responding to a consumer. Without this wait, the consumer would appear to
     /// be at the end of a log whose newest records are only waiting for a sync.
     ///
-    /// An empty response waits for all such records. A non-empty response waits only if this is the request's `first`
-    /// read, and only for records already acknowledged with `acks=1`.
-    fn pending_commits(&self, read: &ReadResult, first: bool) -> Option<PendingCommits> {
-        let may_wait = self.replica.is_none() && !read.urgent && (first || read.bytes == 0);
+    /// An empty response waits for all such records. A non-empty response waits only if the long poll was skipped, and
+    /// only for records already acknowledged with `acks=1`.
+    fn pending_commits(&self, read: &ReadResult, long_poll: LongPoll) -> Option<PendingCommits> {
+        let may_wait = self.replica.is_none()
+            && !read.urgent
+            && (long_poll == LongPoll::Skipped || read.bytes == 0);
         let outcomes = may_wait.then_some(&read.outcomes)?;
         let at_end =
             outcomes.iter().filter(|(_, outcome)| outcome.as_ref().is_ok_and(|it| !it.full));
@@ -520,8 +547,8 @@ impl PendingFetch {
         )
     }
 
-    async fn respond_when_committed(self, read: ReadResult, first: bool) -> FetchResponse {
-        match self.pending_commits(&read, first) {
+    async fn respond_when_committed(self, read: ReadResult, long_poll: LongPoll) -> FetchResponse {
+        match self.pending_commits(&read, long_poll) {
             None => self.build_response(read),
             Some(pending) => self.respond_after(pending).await,
         }
@@ -529,7 +556,7 @@ impl PendingFetch {
 
     async fn respond_after(self, pending: PendingCommits) -> FetchResponse {
         pending.wait().await;
-        self.build_response(self.read(false))
+        self.build_response(self.read(REPEATED_READ))
     }
 
     fn is_ready_to_respond(&self, read: &ReadResult) -> bool {
@@ -548,7 +575,7 @@ impl PendingFetch {
         let mut watch = watch.unwrap_or_else(|| PartitionWatch::new(self));
         loop {
             if must_read {
-                let read = watch.read_active(self, false);
+                let read = watch.read_active(self, REPEATED_READ);
                 if self.is_ready_to_respond(&read) {
                     return watch.add_idle(self, read);
                 }
@@ -562,7 +589,7 @@ impl PendingFetch {
                     .telemetry
                     .requests
                     .record_expired(ExpiredOperation::Fetch(RequestSender::Client));
-                return self.read(false);
+                return self.read(REPEATED_READ);
             }
         }
     }
@@ -576,7 +603,7 @@ impl PendingFetch {
         loop {
             let must_respond = self.wait_for_change(changed, deadline).await;
             self.context.add_changed_partitions();
-            let read = self.read(false);
+            let read = self.read(REPEATED_READ);
             if must_respond || self.is_ready_to_respond(&read) {
                 return read;
             }

@@ -30,8 +30,14 @@ use crate::request::{Reply, RequestContext};
 const REMOTE_POLL_INTERVAL: (Duration, Duration) =
     (Duration::from_millis(5), Duration::from_millis(500));
 
-/// A lookup that waits for remote storage: the positions of its topic and partition in the response, and the request.
-type PendingLookup = (usize, usize, ListOffsetsPartition);
+/// A lookup that waits for remote storage.
+struct PendingLookup {
+    /// The position of the topic in the response.
+    topic_position: usize,
+    /// The position of the partition within that topic.
+    partition_position: usize,
+    requested: ListOffsetsPartition,
+}
 
 pub(crate) fn handle(
     parts: &Arc<NodeParts>,
@@ -41,12 +47,7 @@ pub(crate) fn handle(
     let replicas = &parts.replicas;
     let denied = remove_unauthorized(ctx, &mut request);
 
-    let hosted = request.topics.iter().filter_map(|topic| {
-        let hosted = replicas.partitions.find(None, &topic.name)?;
-        let indexes = topic.partitions.iter().map(|requested| requested.partition_index);
-        Some(indexes.filter_map(move |index| hosted.partition_from_wire(index)))
-    });
-    let Some(pending) = PendingCommits::for_unsynced(hosted.flatten()) else {
+    let Some(pending) = pending_commits(replicas, &request) else {
         let (response, remote) = look_up_offsets(replicas, ctx, &request, denied);
         if remote.is_empty() {
             return Reply::Now(response);
@@ -67,6 +68,19 @@ pub(crate) fn handle(
         let (response, remote) = look_up_offsets(&parts.replicas, &ctx, &request, denied);
         wait_for_remote(parts, ctx, request, response, remote).await
     })
+}
+
+/// The wait for the requested partitions whose records need only a local sync to be committed, if there are any.
+fn pending_commits(
+    replicas: &ReplicaManager,
+    request: &ListOffsetsRequest,
+) -> Option<PendingCommits> {
+    let partitions_by_topic = request.topics.iter().filter_map(|topic| {
+        let hosted = replicas.partitions.find(None, &topic.name)?;
+        let indexes = topic.partitions.iter().map(|requested| requested.partition_index);
+        Some(indexes.filter_map(move |index| hosted.partition_from_wire(index)))
+    });
+    PendingCommits::for_unsynced(partitions_by_topic.flatten())
 }
 
 /// Removes the topics that the client may not describe from the request, and returns their responses.
@@ -93,27 +107,19 @@ async fn wait_for_remote(
     mut response: ListOffsetsResponse,
     mut pending: Vec<PendingLookup>,
 ) -> ListOffsetsResponse {
-    let requested =
-        u64::try_from(request.timeout_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis);
-    let timeout = requested.or_else(|| Some(parts.tiering.as_ref()?.config().list_offsets_timeout));
+    let timeout = match (u64::try_from(request.timeout_ms), &parts.tiering) {
+        (Ok(millis), _) if millis > 0 => Duration::from_millis(millis),
+        (_, Some(tiering)) => tiering.config().list_offsets_timeout,
+        (_, None) => Duration::ZERO,
+    };
 
     let repeat = async {
         let (mut interval, longest) = REMOTE_POLL_INTERVAL;
         while !pending.is_empty() {
             tokio::time::sleep(interval).await;
             interval = longest.min(interval * 5 / 4);
-            pending.retain(|(topic, index, requested)| {
-                let Some(topic) = response.topics.get_mut(*topic) else { return false };
-                let found =
-                    find_offset(&parts.replicas, &ctx, isolation(&request), &topic.name, requested);
-                let (Poll::Ready(found), Some(slot)) = (found, topic.partitions.get_mut(*index))
-                else {
-                    return true;
-                };
-                // The client chooses how long to wait, and may have lost its permissions meanwhile.
-                let found = ctx.check_topic(&topic.name).and(found);
-                *slot = partition_response(ctx.version, requested.partition_index, found);
-                false
+            pending.retain(|lookup| {
+                repeat_lookup(&parts, &ctx, &request, lookup, &mut response).is_pending()
             });
         }
     };
@@ -121,11 +127,35 @@ async fn wait_for_remote(
     tokio::select! {
         biased;
         () = repeat => {}
-        () = tokio::time::sleep(timeout.unwrap_or_default()) => {}
+        () = tokio::time::sleep(timeout) => {}
         () = parts.wait_for_shutdown() => {}
     }
 
     response
+}
+
+/// Repeats one lookup, and writes its result into `response` if it has finished.
+fn repeat_lookup(
+    parts: &NodeParts,
+    ctx: &RequestContext,
+    request: &ListOffsetsRequest,
+    lookup: &PendingLookup,
+    response: &mut ListOffsetsResponse,
+) -> Poll<()> {
+    let Some(topic) = response.topics.get_mut(lookup.topic_position) else {
+        return Poll::Ready(());
+    };
+    let found =
+        find_offset(&parts.replicas, ctx, isolation(request), &topic.name, &lookup.requested);
+    let Poll::Ready(found) = found else { return Poll::Pending };
+    let Some(slot) = topic.partitions.get_mut(lookup.partition_position) else {
+        return Poll::Pending;
+    };
+
+    // The client chooses how long to wait, and may have lost its permissions meanwhile.
+    let found = ctx.check_topic(&topic.name).and(found);
+    *slot = partition_response(ctx.version, lookup.requested.partition_index, found);
+    Poll::Ready(())
 }
 
 fn isolation(request: &ListOffsetsRequest) -> FetchIsolation {
@@ -148,6 +178,8 @@ fn topic_error(
     ListOffsetsTopicResponse { name: topic.name.detached(), partitions: partitions.collect() }
 }
 
+/// Returns the response, and the lookups that wait for remote storage. Until they finish, their entries in the response
+/// hold REQUEST_TIMED_OUT.
 fn look_up_offsets(
     replicas: &Arc<ReplicaManager>,
     ctx: &RequestContext,
@@ -174,7 +206,11 @@ fn look_up_offsets(
             let found = match found {
                 Poll::Ready(found) => found,
                 Poll::Pending => {
-                    pending.push((topics.len(), partitions.len(), partition.clone()));
+                    pending.push(PendingLookup {
+                        topic_position: topics.len(),
+                        partition_position: partitions.len(),
+                        requested: partition.clone(),
+                    });
                     Err(ErrorCode::RequestTimedOut)
                 }
             };

@@ -27,24 +27,7 @@ pub(crate) fn handle(
         return error_reply(ErrorCode::InvalidRegularExpression);
     };
 
-    let parse_status = |name: &Str| Status::ALL.into_iter().find(|status| status.name() == &**name);
-    let (known, unknown): (Vec<_>, Vec<_>) = request
-        .state_filters
-        .iter()
-        .map(|name| (name, parse_status(name)))
-        .partition(|(_, status)| status.is_some());
-    let filter = ListFilter {
-        producers: request
-            .producer_id_filters
-            .iter()
-            .filter_map(|id| ProducerId::from_wire(*id))
-            .collect(),
-        // If all requested states are unknown, the set is empty and no transaction matches.
-        states: (!request.state_filters.is_empty())
-            .then(|| known.into_iter().filter_map(|(_, status)| status).collect()),
-        longer_than: u64::try_from(request.duration_filter).ok().map(Duration::from_millis),
-    };
-    let unknown_state_filters = unknown.into_iter().map(|(name, _)| name.detached()).collect();
+    let (filter, unknown_state_filters) = parse_filter(&request);
 
     let ctx = ctx.clone();
     reply_all(coordinators.transactions.submit_to_all(&Request::List(filter)), move |responses| {
@@ -74,4 +57,25 @@ pub(crate) fn handle(
         let transaction_states = states.collect();
         ListTransactionsResponse { unknown_state_filters, transaction_states, ..Default::default() }
     })
+}
+
+/// Returns the filter for the coordinators, and the requested state names that are unknown.
+fn parse_filter(request: &ListTransactionsRequest) -> (ListFilter, Vec<Str>) {
+    let mut known_states = Vec::new();
+    let mut unknown_states = Vec::new();
+    for name in &request.state_filters {
+        match Status::ALL.into_iter().find(|status| status.name() == &**name) {
+            Some(status) => known_states.push(status),
+            None => unknown_states.push(name.detached()),
+        }
+    }
+
+    let producer_ids = request.producer_id_filters.iter();
+    let filter = ListFilter {
+        producers: producer_ids.filter_map(|id| ProducerId::from_wire(*id)).collect(),
+        // If all requested states are unknown, the set is empty and no transaction matches.
+        states: (!request.state_filters.is_empty()).then(|| known_states.into_iter().collect()),
+        longer_than: u64::try_from(request.duration_filter).ok().map(Duration::from_millis),
+    };
+    (filter, unknown_states)
 }

@@ -21,6 +21,11 @@ use crate::error_code::downgrade_error;
 use crate::request::{Reply, RequestContext};
 use crate::topic_creation::AutoTopicCreator;
 
+/// First version in which a client can opt out of topic auto-creation.
+const AUTO_CREATION_FLAG_VERSION: i16 = 4;
+/// First version in which topics may be requested by id.
+const TOPIC_IDS_VERSION: i16 = 12;
+
 pub(crate) fn handle(
     node: &Arc<NodeContext>,
     topic_creation: &Arc<AutoTopicCreator>,
@@ -33,28 +38,19 @@ pub(crate) fn handle(
         Some(topics) => ctx.version == 0 && topics.is_empty(),
     };
 
-    let topics = if all_topics {
-        let topics: Vec<_> =
-            image.topic_ids().values().filter_map(|id| image.topic_by_id(*id)).collect();
-        // Describing a partition is much cheaper than reading or writing it.
-        let partitions: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
-        crate::long_request::prepare(partitions / 16, 0);
-
-        let mut described = Vec::with_capacity(topics.len());
-        let visible = topics.into_iter().filter(|topic| ctx.may_describe_topic(&topic.name));
-        described.extend(visible.map(|topic| describe_topic(&image, topic, ctx)));
-        described
+    let mut topics = if all_topics {
+        describe_all_topics(&image, ctx)
     } else {
         let mut requested = request.topics.unwrap_or_default();
         let named_by_id =
             requested.iter().any(|topic| !topic.topic_id.is_zero() || topic.name.is_none());
-        if named_by_id && ctx.version < 12 {
+        if named_by_id && ctx.version < TOPIC_IDS_VERSION {
             return Reply::Now(topic_ids_unsupported_response(&requested));
         }
 
         dedup_topics(&mut requested);
         let auto_create = node.config.load().topics.auto_create
-            && (ctx.version < 4 || request.allow_auto_topic_creation);
+            && (ctx.version < AUTO_CREATION_FLAG_VERSION || request.allow_auto_topic_creation);
         let (results, missing) = topic_results(&image, &requested, ctx, auto_create);
         if auto_create {
             topic_creation.create_missing(missing, Some(ctx));
@@ -62,7 +58,6 @@ pub(crate) fn handle(
         results
     };
 
-    let mut topics: Vec<MetadataResponseTopic> = topics;
     if request.include_topic_authorized_operations {
         topics.iter_mut().for_each(|topic| set_authorized_operations(topic, ctx));
     }
@@ -75,11 +70,26 @@ pub(crate) fn handle(
         ..Default::default()
     };
 
+    // Only these versions have the field.
     if (8..=10).contains(&ctx.version) && request.include_cluster_authorized_operations {
         response.cluster_authorized_operations = ctx.cluster_operations();
     }
 
     Reply::Now(response)
+}
+
+/// Describes every topic that the client may describe.
+fn describe_all_topics(image: &ClusterImage, ctx: &RequestContext) -> Vec<MetadataResponseTopic> {
+    let topics: Vec<_> =
+        image.topic_ids().values().filter_map(|id| image.topic_by_id(*id)).collect();
+    // Describing a partition is much cheaper than reading or writing it.
+    let partitions: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
+    crate::long_request::prepare(partitions / 16, 0);
+
+    let mut described = Vec::with_capacity(topics.len());
+    let visible = topics.into_iter().filter(|topic| ctx.may_describe_topic(&topic.name));
+    described.extend(visible.map(|topic| describe_topic(image, topic, ctx)));
+    described
 }
 
 /// Fills in the client's authorized operations on a topic, whether or not the topic exists. Does nothing if the topic's

@@ -37,16 +37,18 @@ pub(crate) fn handle(
         let resolved = ctx
             .check_topic(&topic.name)
             .and_then(|()| image.topic(&topic.name).ok_or(ErrorCode::UnknownTopicOrPartition));
-        let code = resolved.err().unwrap_or(ErrorCode::UnknownTopicOrPartition).code();
 
         let mut to_delete = Vec::new();
         for partition in topic.partitions {
             let raw = partition.partition_index;
-            let index = PartitionIndex::from_wire(raw)
-                .filter(|index| resolved.is_ok_and(|topic| topic.partitions.contains_key(index)));
+            let index = resolved.and_then(|known| {
+                PartitionIndex::from_wire(raw)
+                    .filter(|index| known.partitions.contains_key(index))
+                    .ok_or(ErrorCode::UnknownTopicOrPartition)
+            });
             match index {
-                Some(index) => to_delete.push(index),
-                None => add_result(&mut rejected, &topic.name, raw, code),
+                Ok(index) => to_delete.push(index),
+                Err(code) => add_result(&mut rejected, &topic.name, raw, code.code()),
             }
         }
 

@@ -7,7 +7,9 @@
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_coordinator_service::{CoordinatorResponse, OFFSETS_TOPIC, group_wire_code};
+use ottla_coordinator_service::{
+    CoordinatorResponse, Coordinators, OFFSETS_TOPIC, group_wire_code,
+};
 use ottla_group::{
     Epoch, GroupError, GroupId, MemberId, OffsetFetch, OffsetFetchTopic, OffsetFetchTopicResult,
     OffsetValue, Request, Response,
@@ -53,52 +55,85 @@ pub(crate) fn handle(
         Vec::new()
     };
 
-    let coordinators = parts.coordinators.clone();
-    let received = ctx.received;
-    let ctx = ctx.clone();
-    let fetch = move |may_be_stale: bool| {
-        let pending = plans.iter().map(|plan| {
-            let group = plan.group.clone();
-            let request = OffsetFetch {
-                group: group.clone(),
-                topics: plan.to_fetch.clone(),
-                member: plan.member.clone(),
-                member_epoch: plan.member_epoch,
-                require_stable,
-            };
-            let request = Request::OffsetFetch(request);
-
-            if plan.denied.is_some() {
-                return CoordinatorResponse::Ready(Response::OffsetFetch(Ok(Vec::new())));
-            }
-            if may_be_stale {
-                return CoordinatorResponse::Ready(
-                    request.into_rejection_response(GroupError::NotCoordinator),
-                );
-            }
-            coordinators.groups.submit(&group, request)
-        });
-
-        reply_all(pending.collect(), move |responses| {
-            let groups = plans.into_iter().zip(responses);
-            let groups =
-                groups.map(|(plan, response)| group_response(&image, plan, response, &ctx));
-            build_response(groups.collect(), version)
-        })
+    let fetch = PlannedFetch {
+        coordinators: parts.coordinators.clone(),
+        ctx: ctx.clone(),
+        image,
+        plans,
+        require_stable,
     };
     if unconfirmed.is_empty() {
-        return fetch(false);
+        return fetch.submit(CoordinatorState::Current);
     }
 
     let parts = parts.clone();
+    let received = ctx.received;
     Reply::Later(Box::pin(async move {
         let is_confirmed =
             coordinator_check::confirm(&parts, OFFSETS_TOPIC, &unconfirmed, received).await;
-        match fetch(!is_confirmed) {
+        let state =
+            if is_confirmed { CoordinatorState::Current } else { CoordinatorState::MaybeStale };
+        match fetch.submit(state) {
             Reply::Later(reply) => reply.await,
             reply => reply,
         }
     }))
+}
+
+/// Whether this broker's offsets may be returned.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CoordinatorState {
+    Current,
+    /// Another broker may have taken over, so the groups get NOT_COORDINATOR.
+    MaybeStale,
+}
+
+/// A request whose groups are planned, but not yet submitted to their coordinators.
+struct PlannedFetch {
+    coordinators: Arc<Coordinators>,
+    ctx: RequestContext,
+    image: Arc<ClusterImage>,
+    plans: Vec<GroupPlan>,
+    require_stable: bool,
+}
+
+impl PlannedFetch {
+    fn submit(self, state: CoordinatorState) -> Reply<OffsetFetchResponse> {
+        let pending = self.plans.iter().map(|plan| self.submit_group(plan, state)).collect();
+
+        let Self { ctx, image, plans, .. } = self;
+        reply_all(pending, move |responses| {
+            let groups = plans.into_iter().zip(responses);
+            let groups =
+                groups.map(|(plan, response)| group_response(&image, plan, response, &ctx));
+            build_response(groups.collect(), ctx.version)
+        })
+    }
+
+    fn submit_group(
+        &self,
+        plan: &GroupPlan,
+        state: CoordinatorState,
+    ) -> CoordinatorResponse<Response> {
+        if plan.denied.is_some() {
+            // A placeholder, which `group_response` replaces with the error.
+            return CoordinatorResponse::Ready(Response::OffsetFetch(Ok(Vec::new())));
+        }
+
+        let request = Request::OffsetFetch(OffsetFetch {
+            group: plan.group.clone(),
+            topics: plan.to_fetch.clone(),
+            member: plan.member.clone(),
+            member_epoch: plan.member_epoch,
+            require_stable: self.require_stable,
+        });
+        if state == CoordinatorState::MaybeStale {
+            return CoordinatorResponse::Ready(
+                request.into_rejection_response(GroupError::NotCoordinator),
+            );
+        }
+        self.coordinators.groups.submit(&plan.group, request)
+    }
 }
 
 /// The distinct offsets topic partitions of the authorized groups.
@@ -173,12 +208,12 @@ fn plan_group(
             Ok(topic.name.detached())
         };
 
-        // If the group is denied, its error covers all of its topics.
-        let check = |name: Str| match plan.denied {
-            Some(_) => Ok(name),
-            None => ctx.check_topic(&name).map(|()| name),
+        let authorized = match resolved {
+            Ok(name) if plan.denied.is_none() => ctx.check_topic(&name).map(|()| name),
+            // An unknown id has no name to authorize, and a denied group's error covers all of its topics.
+            unchecked => unchecked,
         };
-        let name = match resolved.and_then(check) {
+        let name = match authorized {
             Ok(name) => name,
             Err(code) => {
                 let indexes = topic.partition_indexes.iter();
@@ -231,6 +266,7 @@ fn group_response(
             return OffsetFetchResponseGroup { group_id, error_code, ..Default::default() };
         }
         (Err(code), _) => repeat_group_error(plan.requested, code),
+        // A request for all topics omits partitions without an offset, and topics that the client may not describe.
         (Ok(mut found), None) => {
             found.retain_mut(|topic| {
                 topic.partitions.retain(|(_, offset)| !matches!(offset, Ok(None)));
@@ -240,6 +276,7 @@ fn group_response(
             let visible = found.into_iter().filter(|topic| ctx.may_describe_topic(&topic.topic));
             visible.filter_map(|topic| topic_to_wire(image, topic, version)).collect()
         }
+        // Otherwise, the results are in the order of the requested topics.
         (Ok(found), Some(_)) => {
             let results = plan.requested.into_iter().zip(found);
             let results = results.map(|((name, topic_id, indexes), found)| {

@@ -28,11 +28,14 @@ mod transaction;
 
 use crate::parts::{NodeParts, broker_endpoints};
 use crate::request::{Reply, RequestContext};
+use transaction::Verification;
 
 /// Client id that Kafka's own tools use to write to internal topics.
 const ADMIN_CLIENT: &str = "__admin_client";
 /// First version whose responses include the current leader (KIP-951).
 const LEADER_HINTS_VERSION: i16 = 10;
+/// First version that identifies topics by id (KIP-516).
+const TOPIC_IDS_VERSION: i16 = 13;
 /// Half of the Java producer's default `batch.size`.
 pub(crate) const FULL_BATCH_BYTES_MIN: usize = 8 << 10;
 /// The most small batches that wait for each other's appends before a sync. A longer queue would delay the syncs of
@@ -155,6 +158,7 @@ impl ProduceState {
         let txn_denied =
             !txn_authorized && transaction::has_transactional_batch(&request.topic_data);
 
+        // With a transactional id, the batches are held back until it is clear whether they need verification.
         let topics = request.topic_data.into_iter();
         let mut txn_appends = InlineVec::new();
         let target = if id.is_some() { &mut txn_appends } else { &mut *appends };
@@ -170,8 +174,8 @@ impl ProduceState {
                 &id,
                 txn_appends,
             ) {
-                Ok(txn_appends) => appends.extend(txn_appends),
-                Err(verification) => state.verification = Some(verification),
+                Verification::NotNeeded(txn_appends) => appends.extend(txn_appends),
+                Verification::Pending(verification) => state.verification = Some(verification),
             }
         }
 
@@ -189,7 +193,7 @@ impl ProduceState {
         let acks = self.acks;
         let replicas = &parts.replicas;
         let topic_index = self.response.responses.len();
-        let id = (ctx.version >= 13).then_some(TopicId(topic.topic_id));
+        let id = (ctx.version >= TOPIC_IDS_VERSION).then_some(TopicId(topic.topic_id));
         let found = replicas.partitions.find(id, &topic.name);
         let authorized = match txn_denied {
             true => Err(ErrorCode::TransactionalIdAuthorizationFailed),
@@ -264,6 +268,7 @@ impl ProduceState {
         size: usize,
         outcome: Result<AppendResult, Rejection>,
     ) {
+        // The entry is taken out and put back, because `reject_partition` borrows all of `self`.
         let Some(slot) = result_at(&mut self.response, position) else { return };
         let mut entry = std::mem::take(slot);
         match outcome {
@@ -271,12 +276,13 @@ impl ProduceState {
                 replicas.stats.record_produce(partition.topic(), &appended, size);
                 set_offsets(&mut entry, &appended);
 
+                // If this broker may have been fenced without knowing it, acks=1 waits for the commit too.
+                let must_commit =
+                    self.acks == Some(Acks::All) || replicas.node.may_be_fenced_early();
                 let is_committed = || {
                     appended.last_offset < partition.high_watermark()
                         && partition.check_committed(&appended).is_ok()
                 };
-                let must_commit =
-                    self.acks == Some(Acks::All) || replicas.node.may_be_fenced_early();
                 if must_commit && !is_committed() {
                     self.pending_acks.push(PendingAck {
                         partition: partition.clone(),
@@ -511,8 +517,10 @@ fn add_leader_hints(
     let not_leader = ErrorCode::NotLeaderOrFollower.code();
     let mut leaders = Vec::new();
     for topic in &mut response.responses {
-        for entry in topic.partition_responses.iter_mut().filter(|a| a.error_code == not_leader) {
-            let id = (version >= 13).then_some(TopicId(topic.topic_id));
+        for entry in
+            topic.partition_responses.iter_mut().filter(|entry| entry.error_code == not_leader)
+        {
+            let id = (version >= TOPIC_IDS_VERSION).then_some(TopicId(topic.topic_id));
             if let Some((leader, epoch)) = replicas.current_leader(id, &topic.name, entry.index) {
                 entry.current_leader = LeaderIdAndEpoch { leader_id: leader, leader_epoch: epoch };
                 leaders.push(leader);

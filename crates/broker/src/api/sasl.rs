@@ -65,6 +65,7 @@ pub(crate) fn handshake(
         return Handled::Now(send_then_close(reply, reason));
     };
 
+    // If the client is re-authenticating, keep its identity and mechanism to compare them with the new ones.
     let mut auth_state = session.auth_state.lock();
     let previous = match &*auth_state {
         AuthState::Authenticated { identity, mechanism, .. } => {
@@ -219,6 +220,11 @@ impl AuthFailure {
             cause: format!("failed authentication: {cause}"),
         }
     }
+
+    /// A failure whose cause is also sent to the client.
+    fn disclosed(cause: &str) -> Self {
+        Self::new(cause, cause)
+    }
 }
 
 /// Processes the client's next SASL message. Returns the broker's reply and, once the client is authenticated, the
@@ -243,6 +249,7 @@ fn advance_and_record_outcome(
     result
 }
 
+/// Like [`advance_and_record_outcome`], without the metrics.
 fn advance_exchange(
     parts: &NodeParts,
     auth_state: &mut AuthState,
@@ -258,10 +265,11 @@ fn advance_exchange(
         let text = "SaslAuthenticate request received without a preceding SaslHandshake request";
         return Err(AuthFailure {
             code: ErrorCode::IllegalSaslState,
-            ..AuthFailure::new(text, text)
+            ..AuthFailure::disclosed(text)
         });
     };
 
+    // `previous` is set during re-authentication, which may change neither the mechanism nor the principal.
     if let Some((_, previous_mechanism)) = &previous
         && *previous_mechanism != mechanism
     {
@@ -270,7 +278,7 @@ fn advance_exchange(
         let text = format!(
             "SASL mechanism '{name}' requested by client is not supported for re-authentication of mechanism '{previous_mechanism}'"
         );
-        return Err(AuthFailure::new(text.clone(), &text));
+        return Err(AuthFailure::disclosed(&text));
     }
 
     let authentication = &parts.authentication;
@@ -279,7 +287,7 @@ fn advance_exchange(
         listener_auth.filter(|listener_auth| listener_auth.mechanism(mechanism.name()).is_some())
     else {
         let text = format!("SASL mechanism {} is no longer enabled", mechanism.name());
-        return Err(AuthFailure::new(text.clone(), &text));
+        return Err(AuthFailure::disclosed(&text));
     };
 
     let image = parts.node.image.load();
@@ -287,16 +295,16 @@ fn advance_exchange(
     let now = parts.node.clock.mono_and_wall();
     let context =
         authentication.exchange_context(&listener_auth, mechanism, &image, nonce, now.wall);
-    let user = exchange.claimed_user(message);
-    let step = exchange.step(message, &context);
-    let (authenticated, response) = match step {
+    // Read the user name for the failure log now, because the step consumes the exchange.
+    let claimed_user = exchange.claimed_user(message);
+    let (authenticated, response) = match exchange.step(message, &context) {
         Ok(ExchangeStep::Next(exchange, response)) => {
             *auth_state = AuthState::Exchanging { exchange, mechanism, framed, previous };
             return Ok((response, None));
         }
         Ok(ExchangeStep::Done(authenticated, response)) => (authenticated, response),
         Err(failure) => {
-            let user = user
+            let user = claimed_user
                 .map(|user| format!(", user {user:.MAX_LOGGED_USER_CHARS$}"))
                 .unwrap_or_default();
             let cause = format!("{} ({}{user})", failure.cause(), mechanism.name());
@@ -305,12 +313,14 @@ fn advance_exchange(
     };
 
     let AuthenticatedUser { principal, by_token, expires } = authenticated;
-    if let Some((previous, _)) = previous.filter(|(previous, _)| previous.principal != principal) {
+    if let Some((previous_identity, _)) = previous
+        && previous_identity.principal != principal
+    {
         let text = format!(
             "Cannot change principals during re-authentication from {} to {principal}",
-            previous.principal
+            previous_identity.principal
         );
-        return Err(AuthFailure::new(text.clone(), &text));
+        return Err(AuthFailure::disclosed(&text));
     }
 
     let lifetime = listener_auth.session_lifetime(mechanism, expires, now.wall);

@@ -153,25 +153,14 @@ fn to_identity(ctx: &RequestContext, request: &StreamsGroupHeartbeatRequest) -> 
 }
 
 fn to_heartbeat(ctx: &RequestContext, request: &StreamsGroupHeartbeatRequest) -> StreamsHeartbeat {
-    let lists = TaskRole::ALL.into_iter().zip([
-        &request.active_tasks,
-        &request.standby_tasks,
-        &request.warmup_tasks,
-    ]);
-    let owned = lists.flat_map(|(role, list)| {
-        list.iter()
-            .flatten()
-            .flat_map(move |ids| role.expand_to_tasks(&ids.subtopology_id, &ids.partitions))
-    });
-
     let task_offset = |entry: &wire_request::TaskOffset| {
         (
             Task { subtopology: entry.subtopology_id.clone(), partition: entry.partition },
             entry.offset,
         )
     };
-    let [reached, ends] = [&request.task_offsets, &request.task_end_offsets]
-        .map(|all| all.as_ref().map(|all| all.iter().map(task_offset).collect()));
+    let reached = request.task_offsets.as_ref().map(|all| all.iter().map(task_offset).collect());
+    let ends = request.task_end_offsets.as_ref().map(|all| all.iter().map(task_offset).collect());
 
     let tag = |tag: &wire_request::KeyValue| KeyValue {
         key: copy_str(&tag.key),
@@ -187,7 +176,7 @@ fn to_heartbeat(ctx: &RequestContext, request: &StreamsGroupHeartbeatRequest) ->
             epoch: topology.epoch,
             subtopologies: topology.subtopologies.iter().map(copy_subtopology).collect(),
         }),
-        owned: request.active_tasks.is_some().then(|| owned.collect()),
+        owned: request.active_tasks.is_some().then(|| owned_tasks(request)),
         offsets: (ctx.version >= TASK_OFFSETS_VERSION).then_some(TaskOffsets { reached, ends }),
         process: request.process_id.as_ref().map(copy_str),
         endpoint: request
@@ -200,6 +189,18 @@ fn to_heartbeat(ctx: &RequestContext, request: &StreamsGroupHeartbeatRequest) ->
         client_id: ctx.client_id_or_empty().to_owned(),
         client_host: format!("/{}", ottla_net::format_like_java(ctx.peer)),
     }
+}
+
+/// The tasks that the member reports, in all roles.
+fn owned_tasks(request: &StreamsGroupHeartbeatRequest) -> Tasks {
+    let lists = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
+    let mut tasks = Tasks::default();
+    for (role, list) in TaskRole::ALL.into_iter().zip(lists) {
+        for ids in list.iter().flatten() {
+            tasks.extend(role.expand_to_tasks(&ids.subtopology_id, &ids.partitions));
+        }
+    }
+    tasks
 }
 
 fn copy_subtopology(subtopology: &wire_request::Subtopology) -> Subtopology {

@@ -136,12 +136,13 @@ async fn verify_partition(
     let partition =
         hosted.and_then(|topic| topic.partition(coordinators.groups.partition_for(group)));
     let partition = partition.ok_or(ErrorCode::NotCoordinator)?;
-    let TransactionProducer { id: producer, epoch } = producer;
-    let write = TransactionalWrite { producer, epoch, first: Sequence::ZERO };
+    let write =
+        TransactionalWrite { producer: producer.id, epoch: producer.epoch, first: Sequence::ZERO };
 
-    // Only a verified write aborts a hanging transaction.
-    if !adds_partitions
-        && !node.config.load().transactions.verification
+    // Even with verification disabled, a write after a hanging transaction is verified, because only that aborts it.
+    let is_verification_disabled =
+        !adds_partitions && !node.config.load().transactions.verification;
+    if is_verification_disabled
         && partition.with_log_unless_hung(|log| log.has_transaction_before(write)) == Some(false)
     {
         return Ok(Admission::Free);
@@ -150,22 +151,27 @@ async fn verify_partition(
     let checked =
         partition.start_transaction_verification(write, adds_partitions, node.clock.wall());
     let Some(guard) = checked.map_err(|rejection| to_coordinator_error(rejection.code))? else {
+        // The transaction is already open in this partition.
         return Ok(Admission::default());
     };
+
     let entry = PartitionVerification {
         id,
-        producer: (producer, epoch),
+        producer: (producer.id, producer.epoch),
         partitions: [partition.topic_partition().clone()].into(),
         adds_partitions,
         supports_abortable: version >= ABORTABLE_VERSION,
     };
-    match entry.verify(&coordinators.verifier).await.into_values().next() {
-        Some(ErrorCode::None) => {}
-        other => return Err(to_coordinator_error(other.unwrap_or(ErrorCode::UnknownServerError))),
+    let outcomes = entry.verify(&coordinators.verifier).await;
+    let code = outcomes.into_values().next().unwrap_or(ErrorCode::UnknownServerError);
+    if code != ErrorCode::None {
+        return Err(to_coordinator_error(code));
     }
 
-    let marker = partition.with_log_unless_hung(|log| log.abort_marker_before(write, guard));
-    if let Some(marker) = marker.ok_or(ErrorCode::NotCoordinator)? {
+    let abort_marker = partition
+        .with_log_unless_hung(|log| log.abort_marker_before(write, guard))
+        .ok_or(ErrorCode::NotCoordinator)?;
+    if let Some(marker) = abort_marker {
         abort_hanging_transaction(replicas, coordinators, partition.topic_partition(), marker)
             .await;
 

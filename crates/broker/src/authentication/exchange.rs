@@ -170,8 +170,9 @@ impl SaslExchange {
         match self {
             Self::First(Mechanism::Plain) => {
                 let message = PlainMessage::parse(message).map_err(SaslError::Plain)?;
-                let password = format!("user_{}", message.user);
-                let password = context.modules.iter().find_map(|module| module.option(&password));
+                let jaas_option = format!("user_{}", message.user);
+                let password =
+                    context.modules.iter().find_map(|module| module.option(&jaas_option));
                 message.check(password).map_err(SaslError::Plain)?;
                 Ok(ExchangeStep::Done(AuthenticatedUser::user(&message.user), Vec::new()))
             }

@@ -107,7 +107,8 @@ impl FetchSessionCache {
             return 0;
         }
 
-        let priority = (changed.is_some(), targets.len());
+        let is_follower = changed.is_some();
+        let priority = (is_follower, targets.len());
         // Declared before the lock guard, so that the evicted session is freed after the lock is released.
         let _evicted;
         let mut index = self.index.lock();

@@ -100,10 +100,11 @@ pub(super) fn apply_tls_settings(
                     update_listener(parts, config, listener, tls, settings, now)
                 })
             }
-            None => match settings.and_then(|settings| load(listener, settings)) {
-                Ok(tls) => Ok(new.insert(listener.to_owned(), tls).is_none()),
-                Err(error) => Err(error),
-            },
+            None => settings.and_then(|settings| {
+                let tls = load(listener, settings)?;
+                let is_added = new.insert(listener.to_owned(), tls).is_none();
+                Ok(is_added)
+            }),
         };
 
         if reloaded.is_err() {
@@ -232,15 +233,17 @@ fn warn_about_expiry(parts: &NodeParts, warnings: &mut ExpiryWarnings) {
     let now = parts.node.clock.wall();
     for (listener, tls) in parts.certificates.load().iter() {
         for crl in tls.crls().iter() {
-            let Some(next_update) = crl.next_update().filter(|it| *it < now.plus(WARNING_INTERVAL))
-            else {
+            let Some(next_update) = crl.next_update() else { continue };
+            if next_update >= now.plus(WARNING_INTERVAL) {
                 continue;
-            };
+            }
+
+            // The key changes when the CRL expires, so that this is logged immediately.
             let issuer = crl.issuer();
-            if warnings
-                .mark_logged_if_due(&format!("{listener} {issuer} {}", next_update < now), now)
-            {
-                let state = if next_update < now { "has expired" } else { "expires within a day" };
+            let has_expired = next_update < now;
+            let key = format!("{listener} {issuer} {has_expired}");
+            if warnings.mark_logged_if_due(&key, now) {
+                let state = if has_expired { "has expired" } else { "expires within a day" };
                 tracing::warn!(%listener, issuer, "a CRL in ottla.ssl.crl.location {state}: replace the file, or all certificates from this \
                      CA will be rejected");
             }

@@ -113,6 +113,8 @@ impl ConsoleAccess {
     }
 }
 
+/// The listeners that the console may use, best first. `configured` restricts the choice to one listener.
+///
 /// If any client listener authenticates, so must the console: an internal PLAINTEXT listener is often a super user.
 fn select_listeners<'a>(
     config: &'a BrokerConfig,
@@ -131,21 +133,22 @@ fn select_listeners<'a>(
         }
     }
 
+    // Prefer the inter-broker listener, and then those with TLS.
     listeners.sort_by_key(|it| (it.name != config.listeners.inter_broker, !it.protocol.has_tls()));
+
     let client_auth = |listener: &Listener| {
         let security = config.security.listeners.get(&listener.name);
         let security = security.filter(|it| it.protocol.has_tls());
         security.map_or(ClientAuth::None, |it| it.tls.client_auth)
     };
-    let authenticates = |it: &&Listener| {
-        it.protocol.has_sasl() || (configured.is_none() && client_auth(it) != ClientAuth::None)
-    };
-    let needs_sign_in = listeners.iter().any(authenticates);
-    let is_usable = |it: &&Listener| {
-        client_auth(it) != ClientAuth::Required
-            && (!needs_sign_in || !password_mechanisms(config, &it.name).is_empty())
-    };
-    listeners.retain(is_usable);
+    let needs_sign_in = listeners.iter().any(|listener| {
+        let asks_for_certificate = client_auth(listener) != ClientAuth::None;
+        listener.protocol.has_sasl() || (configured.is_none() && asks_for_certificate)
+    });
+    listeners.retain(|listener| client_auth(listener) != ClientAuth::Required);
+    if needs_sign_in {
+        listeners.retain(|listener| !password_mechanisms(config, &listener.name).is_empty());
+    }
 
     if listeners.is_empty() {
         return Err("signing in needs a listener with PLAIN or SCRAM that does not require a client certificate; with other \

@@ -137,13 +137,22 @@ impl ListenerReconciler {
 
         if is_changed {
             apply_connection_limits(&self.parts);
-            let mut advertised = self.parts.node.config.load().listeners.advertised.clone();
-            advertised.retain(|it| self.open.iter().any(|(open, _)| open.name == it.name));
-            let advertised = with_bound_ports(&advertised, &self.server.addresses());
-            self.advertised.send_if_modified(|old| std::mem::replace(old, advertised) != *old);
+            self.advertise_open_listeners();
         }
 
         self.open.len() == desired.len()
+    }
+
+    /// Publishes the advertised addresses of the open listeners, and notifies the receivers if they have changed.
+    fn advertise_open_listeners(&self) {
+        let mut advertised = self.parts.node.config.load().listeners.advertised.clone();
+        advertised.retain(|it| self.open.iter().any(|(open, _)| open.name == it.name));
+        let advertised = with_bound_ports(&advertised, &self.server.addresses());
+        self.advertised.send_if_modified(|current| {
+            let is_modified = *current != advertised;
+            *current = advertised;
+            is_modified
+        });
     }
 
     fn open_listener(

@@ -48,8 +48,14 @@ pub(super) fn format_if_new(
     for directory in directories.iter() {
         match directory.meta() {
             Some(meta) if may_add_directories => existing_id = Some(meta.cluster_id.clone()),
-            None if directory.is_empty().map_err(StorageError::from)? => {}
-            _ => return Ok(()),
+            // The node has been formatted before.
+            Some(_) => return Ok(()),
+            // Format nothing if an unformatted directory already has files.
+            None => {
+                if !directory.is_empty().map_err(StorageError::from)? {
+                    return Ok(());
+                }
+            }
         }
     }
 

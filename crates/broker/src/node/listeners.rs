@@ -111,11 +111,13 @@ pub(super) fn local_controller_address(
             .iter()
             .find(|it| it.name == *name)
             .and_then(|it| it.host.clone());
-        let is_named = advertised.as_ref().is_some_and(|host| host.parse::<IpAddr>().is_err());
         let voter = config.quorum.voters.iter().find(|it| it.id == config.node_id);
 
-        if let Some(voter) =
-            voter.filter(|it| !is_named && it.address.host.parse::<IpAddr>().is_err())
+        // Prefer the advertised host, unless only the voter's address has a host name.
+        let is_host_name = |host: &str| host.parse::<IpAddr>().is_err();
+        if let Some(voter) = voter
+            && is_host_name(&voter.address.host)
+            && !advertised.as_deref().is_some_and(is_host_name)
         {
             return Some(voter.address.clone());
         }

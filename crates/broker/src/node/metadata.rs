@@ -82,23 +82,24 @@ pub(super) fn open_metadata(
             retention,
         )
     };
-    let (files, disk) = open_disk()?;
+    let (disk, contents) = open_disk()?;
 
     if !config.roles.controller {
-        let stored_state =
-            disk.quorum_state.as_ref().map(|text| QuorumState::parse(text)).transpose();
-        let epoch =
-            stored_state.map_err(OpenError::from)?.map_or(LeaderEpoch::ZERO, |state| state.epoch);
-        let role = QuorumRole::Observer { control: disk.control, epoch };
-        return Ok(OpenedMetadata { disk: files, replica_key, role });
+        let epoch = match &contents.quorum_state {
+            Some(text) => QuorumState::parse(text).map_err(OpenError::from)?.epoch,
+            None => LeaderEpoch::ZERO,
+        };
+        let role = QuorumRole::Observer { control: contents.control, epoch };
+        return Ok(OpenedMetadata { disk, replica_key, role });
     }
 
     let quorum_config = quorum_config(config, bound, cluster_id, replica_key);
-    let (files, disk) = match files.set_aside_observer_log(&disk, &quorum_config)? {
-        Some(files) => (files, disk),
+    let (disk, contents) = match disk.set_aside_observer_log(&contents, &quorum_config)? {
+        Some(disk) => (disk, contents),
+        // The log dated from when this node was only a broker, and has been renamed. Open the directory without it.
         None => open_disk()?,
     };
-    let role = open_controller_role(root, quorum_config.clone(), &disk, now)?;
+    let role = open_controller_role(root, quorum_config.clone(), &contents, now)?;
     if matches!(&role, ControllerRole::Raft(quorum) if quorum.has_adopted_directory()) {
         tracing::info!("taking over a metadata log written by Kafka or by `ottla quorum recover`");
     }
@@ -106,7 +107,7 @@ pub(super) fn open_metadata(
     let controller = new_controller(config, cluster_id, layers);
     let bootstrap = Some(read_bootstrap_or_default(root, config)?);
     let role = QuorumRole::Member { role, config: Box::new(quorum_config), controller, bootstrap };
-    Ok(OpenedMetadata { disk: files, replica_key, role })
+    Ok(OpenedMetadata { disk, replica_key, role })
 }
 
 fn metadata_log_config(config: &BrokerConfig) -> LogConfig {

@@ -77,21 +77,28 @@ pub(crate) fn validate_security(
         Err(error) => (false, Err(error)),
     });
 
-    // Withhold an error that may quote a config provider's value; otherwise a client could read any secret that the
-    // provider can access. Check all configs, not only those in the request, because a change can activate a config
-    // that was stored earlier.
-    let may_leak = |key: &str| {
-        if is_resolved { may_appear_in_errors(key, layers.texts()) } else { !is_sensitive(key) }
-    };
-    let mut references =
-        layers.texts().iter().filter(|(_, text)| text.contains("${")).map(|(key, _)| key);
-    match references.find(|key| is_security_config(key) && may_leak(key)) {
-        Some(key) if validated.is_err() => Err(format!(
+    if validated.is_err()
+        && let Some(key) = find_leakable_reference(layers.texts(), is_resolved)
+    {
+        return Err(format!(
             "the change is invalid. The reason is withheld, because {key} refers to a config provider and the \
              reason could contain a secret: to see it, set the value without a reference"
-        )),
-        _ => validated,
+        ));
     }
+    validated
+}
+
+/// A security config that refers to a config provider, and whose value an error may quote. Such an error must be
+/// withheld; otherwise a client could read any secret that the provider can access. `is_resolved` is false for an error
+/// from resolving the configs, and true for one from validating them.
+///
+/// Checks all configs, not only those in the request, because a change can activate a config that was stored earlier.
+fn find_leakable_reference(texts: &RawConfigs, is_resolved: bool) -> Option<&String> {
+    let may_leak = |key: &str| {
+        if is_resolved { may_appear_in_errors(key, texts) } else { !is_sensitive(key) }
+    };
+    let mut references = texts.iter().filter(|(_, text)| text.contains("${")).map(|(key, _)| key);
+    references.find(|key| is_security_config(key) && may_leak(key))
 }
 
 fn validate_resolved_config(
@@ -170,10 +177,12 @@ fn validate_certificates(
         let check = || {
             let settings = settings?;
             let Some(tls) = current.get(listener) else {
+                // The listener has no certificates yet, so there are none to compare with.
                 return ServerTls::server(settings)?.check_expiry(now);
             };
+            let is_changed = tls.check_replacement(&settings, now)?;
             // As in Kafka: other brokers use the same trust store, and must accept this broker's certificate.
-            if tls.check_replacement(&settings, now)? && listener == config.listeners.inter_broker {
+            if is_changed && listener == config.listeners.inter_broker {
                 settings.check_own_certificate(now)?;
                 // Skip an unopened listener: it still has its static stores, which other brokers may no longer use.
                 if parts.opened_listeners.lock().contains(listener) {
@@ -284,23 +293,25 @@ fn outgoing_security(
     is_running: bool,
 ) -> Result<Security, String> {
     let mut current = OutgoingSecurity::clone(&parts.node.outgoing.load());
-    let security =
-        destination.listener(config).and_then(|it| config.security.listeners.get_key_value(it));
-    if let Some((tls, (listener, security))) =
-        destination.security(&mut current).tls.as_ref().zip(security)
+    if let Some(current_tls) = &destination.security(&mut current).tls
+        && let Some(listener) = destination.listener(config)
+        && let Some(listener_security) = config.security.listeners.get(listener)
     {
+        let is_starting = !is_running;
         let check = || {
-            let settings =
-                tls_settings(&security.tls, &RevocationConfig::of_listener(texts, listener))?;
-            let is_changed = !tls.has_settings(&settings);
+            let settings = tls_settings(
+                &listener_security.tls,
+                &RevocationConfig::of_listener(texts, listener),
+            )?;
+            let is_changed = !current_tls.has_settings(&settings);
             let now = parts.node.clock.wall();
             if is_changed && destination == Destination::Brokers {
-                certificates::check_inter_broker(&settings, !is_running, now)?;
+                certificates::check_inter_broker(&settings, is_starting, now)?;
             }
-            if is_changed && !is_running {
+            if is_changed && is_starting {
                 return Ok(());
             }
-            tls.check_replacement(&settings, now).map(drop)
+            current_tls.check_replacement(&settings, now).map(drop)
         };
         check().map_err(|error| format!("listener {listener}: {}", format_with_causes(&error)))?;
     }

@@ -57,11 +57,19 @@ fn check_once(config: &BrokerConfig) -> Result<Vec<String>, StartError> {
     let Some((_, Some(meta))) = formatted.iter().find(|(path, _)| *path == root) else {
         return Ok(notes);
     };
+    notes.extend(check_metadata_directory(config, root, meta)?);
+    Ok(notes)
+}
+
+/// Checks the formatted metadata log directory. Returns a note if part of it could not be checked.
+fn check_metadata_directory(
+    config: &BrokerConfig,
+    root: &Path,
+    meta: &MetaProperties,
+) -> Result<Option<String>, StartError> {
     if has_pending_replacement(root)? {
-        notes.push(
-            "the next start completes an interrupted replacement of the metadata log".to_owned(),
-        );
-        return Ok(notes);
+        let note = "the next start completes an interrupted replacement of the metadata log";
+        return Ok(Some(note.to_owned()));
     }
 
     let copy = match MetadataCopy::read(root) {
@@ -72,20 +80,19 @@ fn check_once(config: &BrokerConfig) -> Result<Vec<String>, StartError> {
                 ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem
             ) =>
         {
-            notes.push(format!("{} was not checked: {source}", path.display()));
-            return Ok(notes);
+            return Ok(Some(format!("{} was not checked: {source}", path.display())));
         }
         Err(error) => return Err(error.into()),
     };
 
     check_metadata(config, root, meta, &copy)?;
-    if copy.has_unreadable_tail {
-        notes.push(format!(
-            "the metadata log is unreadable from offset {}; a start truncates it there, or fails if that could lose a commit",
-            copy.image.end()
-        ));
+    if !copy.has_unreadable_tail {
+        return Ok(None);
     }
-    Ok(notes)
+    Ok(Some(format!(
+        "the metadata log is unreadable from offset {}; a start truncates it there, or fails if that could lose a commit",
+        copy.image.end()
+    )))
 }
 
 fn check_metadata(

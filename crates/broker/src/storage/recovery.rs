@@ -178,7 +178,8 @@ impl<'a> StoppedNode<'a> {
     ) -> Result<RecoveryPlan, RecoveryError> {
         let mut sources = Vec::new();
         let mut skipped = Vec::new();
-        let mut local_epoch = LeaderEpoch::ZERO;
+        // The last epoch of the local metadata, if it is ignored. No copy may predate a recovery that it has seen.
+        let mut ignored_epoch = LeaderEpoch::ZERO;
         let local = "this node's own metadata".to_owned();
 
         quorum::check_not_superseded(self.root.path())?;
@@ -187,7 +188,7 @@ impl<'a> StoppedNode<'a> {
                 skipped.push((local, Some(error)));
             }
             Ok(own) if ignore_local => {
-                local_epoch = own.end().epoch;
+                ignored_epoch = own.end().epoch;
                 skipped.push((format!("{local} in {}", own.describe()), None));
             }
             Ok(own) if own.has_metadata() => sources.push(own),
@@ -199,7 +200,7 @@ impl<'a> StoppedNode<'a> {
             let in_source =
                 |error: RecoveryError| RecoveryError::Source(path.clone(), error.into());
             let source = self.read_source(path, &mut skipped).map_err(in_source)?;
-            if is_recovery_between(source.end().epoch, local_epoch) {
+            if is_recovery_between(source.end().epoch, ignored_epoch) {
                 return Err(in_source(RecoveryError::PredatesRecovery));
             }
             if !source.has_metadata() {
@@ -216,10 +217,10 @@ impl<'a> StoppedNode<'a> {
         let newest = sources.next().ok_or(RecoveryError::NoMetadata)?;
 
         // Controllers that ran from wiped or restored disks can have the highest epoch without the newest metadata.
-        let is_missing = |other: &&RecoverySource| {
+        let diverges = |other: &&RecoverySource| {
             other.copy.recovered_from().is_none() && newest.copy.lacks_log_of(&other.copy)
         };
-        if let Some(other) = sources.as_slice().iter().find(is_missing) {
+        if let Some(other) = sources.as_slice().iter().find(diverges) {
             return Err(RecoveryError::Diverged {
                 newest: newest.describe(),
                 other: other.describe(),
@@ -287,6 +288,7 @@ impl<'a> StoppedNode<'a> {
         Ok(quorum::set_metadata_aside(&self.root)?)
     }
 
+    /// Reads the metadata copy in `path`. Adds the parts of it that are unreadable to `skipped`.
     fn read_source(
         &self,
         path: &Path,
@@ -312,14 +314,16 @@ impl<'a> StoppedNode<'a> {
             ));
         }
 
+        // The inner error leaves the copy unchanged, so it is still usable without the write-ahead log.
         match copy.apply_write_ahead_log()? {
+            Ok(()) => {}
             Err(error) if error.blame() == ErrorOrigin::Disk => {
                 skipped.push((
                     format!("the write-ahead log in {}", path.display()),
                     Some(error.into()),
                 ));
             }
-            applied => applied?,
+            Err(error) => return Err(error.into()),
         }
 
         Ok(RecoverySource { path: path.to_owned(), node: meta.node_id, copy })

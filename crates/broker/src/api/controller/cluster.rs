@@ -55,7 +55,8 @@ pub(crate) fn update_features(
     }
 
     let version = ctx.version;
-    let names: Vec<Str> = request.feature_updates.iter().map(|u| u.feature.detached()).collect();
+    let names: Vec<Str> =
+        request.feature_updates.iter().map(|update| update.feature.detached()).collect();
     let updates: Vec<_> = request
         .feature_updates
         .iter()
@@ -72,22 +73,15 @@ pub(crate) fn update_features(
     let validate_only = request.validate_only;
     let upgrades_kraft = is_kraft_upgrade(quorum, &updates);
     let updates = UpdateFeatures { updates, validate_only };
-    let pending = call_controller(controller, Request::UpdateFeatures(updates));
+    let controller_call = call_controller(controller, Request::UpdateFeatures(updates));
     let quorum = quorum.clone();
 
     Reply::later(async move {
-        // Validate every update before applying any.
-        let mut outcome = if upgrades_kraft { upgrade_kraft(&quorum, true).await } else { Ok(()) };
-        if outcome.is_ok() {
-            outcome = match pending.await {
-                Ok(Response::FeaturesUpdated(outcome)) => outcome,
-                Ok(_) => Err(unexpected_response()),
-                Err(error) => Err(error),
-            };
-        }
-        if outcome.is_ok() && upgrades_kraft && !validate_only {
-            outcome = upgrade_kraft(&quorum, false).await;
-        }
+        let outcome = if upgrades_kraft {
+            update_with_kraft_upgrade(&quorum, controller_call, validate_only).await
+        } else {
+            update_outcome(controller_call.await)
+        };
 
         let (error_code, error_message) = outcome.map_or_else(|e| error_fields(&e), |()| (0, None));
         let mut response =
@@ -111,8 +105,31 @@ fn is_kraft_upgrade(quorum: &QuorumHandle, updates: &[(String, i16, i8)]) -> boo
     current == KRaftVersion::Static.level() && updates.iter().any(is_upgrade)
 }
 
-async fn upgrade_kraft(quorum: &QuorumHandle, validate_only: bool) -> Outcome {
-    let outcome = quorum.change_voters(VoterRequest::Upgrade { validate_only }).await;
+/// Upgrades `kraft.version` and updates the other features. `controller_call` sends nothing until it is awaited.
+async fn update_with_kraft_upgrade(
+    quorum: &QuorumHandle,
+    controller_call: impl Future<Output = Result<Response, ApiError>>,
+    validate_only: bool,
+) -> Outcome {
+    // Validate the upgrade first, so that an invalid one changes no other feature.
+    upgrade_kraft(quorum, VoterRequest::Upgrade { validate_only: true }).await?;
+    update_outcome(controller_call.await)?;
+
+    if validate_only {
+        return Ok(());
+    }
+    upgrade_kraft(quorum, VoterRequest::Upgrade { validate_only: false }).await
+}
+
+fn update_outcome(response: Result<Response, ApiError>) -> Outcome {
+    match response? {
+        Response::FeaturesUpdated(outcome) => outcome,
+        _ => Err(unexpected_response()),
+    }
+}
+
+async fn upgrade_kraft(quorum: &QuorumHandle, upgrade: VoterRequest) -> Outcome {
+    let outcome = quorum.change_voters(upgrade).await;
     outcome.map_err(|error| match &error {
         VoterChangeError::NotLeader => {
             api::envelope::report_not_controller();

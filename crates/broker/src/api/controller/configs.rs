@@ -43,13 +43,14 @@ pub(crate) fn incremental_alter(
     let mut loggers = Vec::new();
     for resource in &request.resources {
         let resource_key = (resource.resource_type, resource.resource_name.detached());
-        match ConfigKind::from_code(resource_key.0) {
+        match ConfigKind::from_code(resource.resource_type) {
             Some(ConfigKind::BrokerLogger) => loggers.push((resource_key, resource)),
             Some(kind) => {
+                // Parsing cannot fail, because the request is not malformed.
                 let ops = parse_config_ops(resource).unwrap_or_default();
-                let resource = ConfigResource::new(kind, &*resource_key.1);
-                match authorize_resource(ctx, &resource) {
-                    Ok(()) => resources.push((resource, ops)),
+                let config_resource = ConfigResource::new(kind, &*resource.resource_name);
+                match authorize_resource(ctx, &config_resource) {
+                    Ok(()) => resources.push((config_resource, ops)),
                     Err(error) => rejected.push((resource_key, error_fields(&error))),
                 }
             }
@@ -57,6 +58,7 @@ pub(crate) fn incremental_alter(
         }
     }
 
+    // Log levels are changed on this node, and not sent to the active controller.
     let mut logger_results = Vec::new();
     for (resource_key, resource) in loggers {
         let result = match authorize_cluster_operation(ctx, Operation::ClusterAction) {
@@ -169,11 +171,11 @@ pub(crate) fn legacy_alter(
     let mut rejected = remove_invalid_security_changes(parts, ctx, &mut request);
     for resource in &request.resources {
         let resource_key = (resource.resource_type, resource.resource_name.detached());
-        let Some(kind) = ConfigKind::from_code(resource_key.0) else {
+        let Some(kind) = ConfigKind::from_code(resource.resource_type) else {
             rejected.push(unknown_type_result(resource_key));
             continue;
         };
-        let config_resource = ConfigResource::new(kind, &*resource_key.1);
+        let config_resource = ConfigResource::new(kind, &*resource.resource_name);
         if let Err(error) = authorize_resource(ctx, &config_resource) {
             rejected.push((resource_key, error_fields(&error)));
             continue;
@@ -217,23 +219,11 @@ fn resource_results(
     requested: Vec<(ConfigResource, Vec<String>)>,
     subject: Option<&Permissions>,
 ) -> Vec<(ResourceKey, ResourceResult)> {
-    let to_key = |resource: ConfigResource| (resource.kind.code(), Str::from(resource.name));
     if let (Some(subject), Ok(Response::ConfigsAltered(altered))) = (subject, &response) {
-        let succeeded: BTreeSet<_> = altered
-            .iter()
-            .filter(|(_, result)| result.is_ok())
-            .map(|(altered_resource, _)| altered_resource)
-            .collect();
-        for (resource, names) in
-            requested.iter().filter(|(resource, _)| succeeded.contains(resource))
-        {
-            let kind = resource.kind;
-            let name = &resource.name;
-            let names = names.join(", ");
-            subject.log_change(format_args!("changed configs of {kind:?} {name:?} ({names})"));
-        }
+        audit_changes(subject, altered, &requested);
     }
 
+    let to_key = |resource: ConfigResource| (resource.kind.code(), Str::from(resource.name));
     match response {
         Ok(Response::ConfigsAltered(altered)) => altered
             .into_iter()
@@ -247,6 +237,24 @@ fn resource_results(
                 .into_iter()
                 .map(|(resource, _)| (to_key(resource), error_fields(&error)))
                 .collect()
+        }
+    }
+}
+
+/// Writes the successful changes to the audit log, in request order.
+fn audit_changes(
+    subject: &Permissions,
+    altered: &[(ConfigResource, Outcome)],
+    requested: &[(ConfigResource, Vec<String>)],
+) {
+    let succeeded: BTreeSet<_> =
+        altered.iter().filter(|(_, result)| result.is_ok()).map(|(resource, _)| resource).collect();
+    for (resource, config_names) in requested {
+        if succeeded.contains(resource) {
+            let kind = resource.kind;
+            let name = &resource.name;
+            let configs = config_names.join(", ");
+            subject.log_change(format_args!("changed configs of {kind:?} {name:?} ({configs})"));
         }
     }
 }

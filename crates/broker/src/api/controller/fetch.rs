@@ -185,13 +185,14 @@ impl ObserverFetch {
         }
         if status.high_watermark <= offset {
             // A follower with a stale high watermark gets the new one immediately (KIP-1166).
-            return match self.requested.high_watermark < data.high_watermark {
-                true => FetchAttempt::Ready(data),
-                false => FetchAttempt::Empty(data),
-            };
+            if self.requested.high_watermark < data.high_watermark {
+                return FetchAttempt::Ready(data);
+            }
+            return FetchAttempt::Empty(data);
         }
 
-        match log.read(offset, self.limit, status.high_watermark, true) {
+        let min_one_batch = true;
+        match log.read(offset, self.limit, status.high_watermark, min_one_batch) {
             Ok(slice) => {
                 let parts = slice.records.into_iter().collect();
                 data.records = Some(RecordData::Parts(parts));

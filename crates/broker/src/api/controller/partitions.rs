@@ -14,6 +14,9 @@ use ottla_types::{BrokerEpoch, ErrorCode, NodeId, PartitionIndex, TopicId};
 use super::{authorize_cluster, error_fields, outcome_fields, send_to_controller};
 use crate::request::{Reply, RequestContext};
 
+const PREFERRED_ELECTION: i8 = 0;
+const UNCLEAN_ELECTION: i8 = 1;
+
 pub(crate) fn alter(
     controller: Option<&ControllerHandle>,
     ctx: &RequestContext,
@@ -104,8 +107,8 @@ pub(crate) fn elect(
     }
 
     // Version 0 supports only preferred elections.
-    let kind = if ctx.version == 0 { 0 } else { request.election_type };
-    if !(0..=1).contains(&kind) {
+    let kind = if ctx.version == 0 { PREFERRED_ELECTION } else { request.election_type };
+    if !matches!(kind, PREFERRED_ELECTION | UNCLEAN_ELECTION) {
         let text = format!("Unknown election type {kind}");
         return Reply::Now(election_error(
             &ApiError::new(ErrorCode::InvalidRequest, text),

@@ -41,27 +41,16 @@ impl PendingFetch {
 
         let mut response = FetchResponse { throttle_time_ms, ..FetchResponse::default() };
         let mut summaries = InlineVec::new();
-        let full = matches!(self.context, FetchContext::Full { .. });
+        let opens_session = matches!(self.context, FetchContext::Full { .. });
         let mut leaders = Vec::new();
         for (key, outcome) in read.outcomes {
             let caught_up = outcome.as_ref().is_ok_and(|found| found.caught_up);
             let data = self.partition_data(&key, outcome, &mut leaders);
-
-            // A fetcher ignores the high watermark of such a response, so the next one must repeat it.
-            let is_rejected = data.error_code != 0 || data.diverging_epoch.end_offset >= 0;
-            let summary = PartitionSummary {
-                high_watermark: if is_rejected { -1 } else { data.high_watermark },
-                log_start_offset: data.log_start_offset,
-                must_send: data.error_code != 0
-                    || data.records.as_ref().is_some_and(|records| !records.is_empty())
-                    || data.diverging_epoch.epoch >= 0
-                    || data.preferred_read_replica >= 0,
-                caught_up,
-            };
+            let summary = summarize(&data, caught_up);
             if self.context.record_and_check_inclusion(&key, summary) {
                 push_partition(&mut response, &key, data);
             }
-            if full {
+            if opens_session {
                 summaries.push((key, summary));
             }
         }
@@ -187,6 +176,21 @@ impl PendingFetch {
                 rack: node.rack,
             })
             .collect()
+    }
+}
+
+/// What a fetch session needs to know to decide whether a response includes this partition.
+fn summarize(data: &PartitionData, caught_up: bool) -> PartitionSummary {
+    // A fetcher ignores the high watermark of such a response, so the next one must repeat it.
+    let is_rejected = data.error_code != 0 || data.diverging_epoch.end_offset >= 0;
+    PartitionSummary {
+        high_watermark: if is_rejected { -1 } else { data.high_watermark },
+        log_start_offset: data.log_start_offset,
+        must_send: data.error_code != 0
+            || data.records.as_ref().is_some_and(|records| !records.is_empty())
+            || data.diverging_epoch.epoch >= 0
+            || data.preferred_read_replica >= 0,
+        caught_up,
     }
 }
 

@@ -41,49 +41,62 @@ pub(super) struct PendingVerification {
     appends: InlineVec<PendingAppend>,
 }
 
-/// Returns `Ok` with the appends if they can be written now. Otherwise queues the request for verification, after the
-/// producer's earlier requests, and returns it as `Err`, which is not a failure.
+/// Whether a request's batches must be verified before they are appended.
+pub(super) enum Verification {
+    NotNeeded(InlineVec<PendingAppend>),
+    Pending(Box<PendingVerification>),
+}
+
+/// Returns the appends if they can be written now. Otherwise queues the request for verification, after the producer's
+/// earlier requests.
 pub(super) fn begin_verification(
     node: &NodeContext,
     coordinators: &Coordinators,
     version: i16,
     id: &str,
     mut appends: InlineVec<PendingAppend>,
-) -> Result<InlineVec<PendingAppend>, Box<PendingVerification>> {
+) -> Verification {
+    let adds_partitions = version >= IMPLICIT_ADD_VERSION;
+    let is_verification_disabled =
+        !adds_partitions && !node.config.load().transactions.verification;
     // Only a verified write aborts a hanging transaction, and the producer's later requests must not overtake it.
-    let follows_hanging_transaction = |append: &PendingAppend| {
-        transactional_write(append).is_some_and(|write| {
-            coordinators.verifier.queues.is_busy(write.producer)
-                || append.partition.with_log_unless_hung(|log| log.has_transaction_before(write))
-                    == Some(true)
-        })
-    };
-    if version < IMPLICIT_ADD_VERSION
-        && !node.config.load().transactions.verification
-        && !appends.iter().any(follows_hanging_transaction)
+    if is_verification_disabled
+        && !appends.iter().any(|append| may_follow_hanging_transaction(coordinators, append))
     {
         appends.iter_mut().for_each(|append| append.batch.admission = Admission::Free);
-        return Ok(appends);
+        return Verification::NotNeeded(appends);
     }
 
-    let Some(first) = appends.iter().find_map(transactional_write) else { return Ok(appends) };
-    let is_open = |append: &PendingAppend| {
+    let Some(first) = appends.iter().find_map(transactional_write) else {
+        return Verification::NotNeeded(appends);
+    };
+    let is_in_open_transaction = |append: &PendingAppend| {
         let Some(write) = transactional_write(append) else { return true };
-        let checked = append.partition.start_transaction_verification(
+        let guard = append.partition.start_transaction_verification(
             write,
-            version >= IMPLICIT_ADD_VERSION,
+            adds_partitions,
             node.clock.wall(),
         );
-        // Errors are not reported here: the append itself fails with the same error.
-        write.producer == first.producer && checked.is_ok_and(|guard| guard.is_none())
+        // An error is reported by the verification, which repeats this check.
+        write.producer == first.producer && matches!(guard, Ok(None))
     };
-    if !coordinators.verifier.queues.is_busy(first.producer) && appends.iter().all(is_open) {
-        return Ok(appends);
+    let has_earlier_requests = coordinators.verifier.queues.is_busy(first.producer);
+    if !has_earlier_requests && appends.iter().all(is_in_open_transaction) {
+        return Verification::NotNeeded(appends);
     }
 
+    // From here on, the request is handled alone, so its index is 0.
     appends.iter_mut().for_each(|append| append.request = 0);
     let turn = coordinators.verifier.queues.enqueue(first.producer);
-    Err(Box::new(PendingVerification { turn, id: id.into(), version, appends }))
+    Verification::Pending(Box::new(PendingVerification { turn, id: id.into(), version, appends }))
+}
+
+/// Whether the batch's producer has a hanging transaction in the partition, or a queued request that may abort one.
+fn may_follow_hanging_transaction(coordinators: &Coordinators, append: &PendingAppend) -> bool {
+    let Some(write) = transactional_write(append) else { return false };
+    coordinators.verifier.queues.is_busy(write.producer)
+        || append.partition.with_log_unless_hung(|log| log.has_transaction_before(write))
+            == Some(true)
 }
 
 fn transactional_write(append: &PendingAppend) -> Option<TransactionalWrite> {
@@ -151,19 +164,21 @@ impl PendingVerification {
         let mut ready = InlineVec::new();
         let mut rejected = InlineVec::new();
         let mut unverified = InlineVec::new();
+        let adds_partitions = self.version >= IMPLICIT_ADD_VERSION;
         for mut append in std::mem::take(&mut self.appends) {
-            let adds_partitions = self.version >= IMPLICIT_ADD_VERSION;
-            let guard = transactional_write(&append).map_or(Ok(None), |write| {
-                append.partition.start_transaction_verification(
-                    write,
-                    adds_partitions,
-                    node.clock.wall(),
-                )
-            });
-            match guard {
+            let Some(write) = transactional_write(&append) else {
+                ready.push(append);
+                continue;
+            };
+            match append.partition.start_transaction_verification(
+                write,
+                adds_partitions,
+                node.clock.wall(),
+            ) {
+                // The transaction is already open in this partition.
                 Ok(None) => ready.push(append),
-                Ok(guard) => {
-                    append.batch.admission = Admission::Guarded(guard);
+                Ok(Some(guard)) => {
+                    append.batch.admission = Admission::Guarded(Some(guard));
                     unverified.push(append);
                 }
                 Err(rejection) => rejected.push((append, rejection)),
@@ -178,7 +193,7 @@ impl PendingVerification {
             id: self.id.clone(),
             producer,
             partitions: partitions.collect(),
-            adds_partitions: self.version >= IMPLICIT_ADD_VERSION,
+            adds_partitions,
             supports_abortable: self.version >= ABORTABLE_VERSION,
         };
         let outcomes = match entry.adds_partitions {

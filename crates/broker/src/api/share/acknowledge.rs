@@ -59,39 +59,51 @@ pub(crate) fn handle(
     let acquisition_lock_timeout_ms = to_wire_millis(share_partitions.config(&id.0).lock);
 
     Reply::later(async move {
-        let mut topics = BTreeMap::<_, Vec<_>>::new();
-        let mut leaders = Vec::new();
-        for (key, result) in acks.wait_until_persisted(&parts).await {
-            let (error_code, error_message) = error_fields(&result);
-            let partition_index = key.1;
-            let (leader_id, leader_epoch) = leader_hint(&parts, key, error_code, &mut leaders);
-            let current_leader = LeaderIdAndEpoch { leader_id, leader_epoch };
-            topics.entry(key.0).or_default().push(PartitionData {
-                partition_index,
-                error_code,
-                error_message,
-                current_leader,
-            });
-        }
-
-        let topics = topics
-            .into_iter()
-            .map(|(id, partitions)| ShareAcknowledgeTopicResponse { topic_id: id.0, partitions });
-        let nodes = broker_endpoints(&parts.node.image.load(), &leaders, &listener).into_iter();
-        let nodes = nodes.map(|broker| NodeEndpoint {
-            node_id: broker.id,
-            host: broker.host,
-            port: broker.port,
-            rack: broker.rack,
-        });
-
+        let results = acks.wait_until_persisted(&parts).await;
         ShareAcknowledgeResponse {
             acquisition_lock_timeout_ms,
-            responses: topics.collect(),
-            node_endpoints: nodes.collect(),
-            ..Default::default()
+            ..build_response(&parts, &listener, results)
         }
     })
+}
+
+/// Groups the results by topic, and adds the endpoints of the leaders that they name.
+fn build_response(
+    parts: &NodeParts,
+    listener: &str,
+    results: impl IntoIterator<Item = (TopicIdPartition, Result<(), Rejection>)>,
+) -> ShareAcknowledgeResponse {
+    let mut topics = BTreeMap::<_, Vec<_>>::new();
+    let mut leaders = Vec::new();
+    for (key, result) in results {
+        let (topic_id, partition_index) = key;
+        let (error_code, error_message) = error_fields(&result);
+        let (leader_id, leader_epoch) = leader_hint(parts, key, error_code, &mut leaders);
+        let current_leader = LeaderIdAndEpoch { leader_id, leader_epoch };
+        topics.entry(topic_id).or_default().push(PartitionData {
+            partition_index,
+            error_code,
+            error_message,
+            current_leader,
+        });
+    }
+
+    let topics = topics
+        .into_iter()
+        .map(|(id, partitions)| ShareAcknowledgeTopicResponse { topic_id: id.0, partitions });
+    let nodes = broker_endpoints(&parts.node.image.load(), &leaders, listener).into_iter();
+    let nodes = nodes.map(|broker| NodeEndpoint {
+        node_id: broker.id,
+        host: broker.host,
+        port: broker.port,
+        rack: broker.rack,
+    });
+
+    ShareAcknowledgeResponse {
+        responses: topics.collect(),
+        node_endpoints: nodes.collect(),
+        ..Default::default()
+    }
 }
 
 /// Authorizes and validates a request, and returns its group id and member id.

@@ -70,6 +70,8 @@ impl Drop for AdminSession {
     }
 }
 
+/// Lists each partition's unacknowledged records. On success, `error_message` has the id of the member that holds the
+/// first of them, if any.
 pub(super) fn list_in_flight(
     parts: &Arc<NodeParts>,
     ctx: &RequestContext,
@@ -117,6 +119,7 @@ pub(super) fn list_in_flight(
     })
 }
 
+/// Releases or rejects one offset range, regardless of which member holds it.
 pub(super) fn force_acknowledge(
     parts: &Arc<NodeParts>,
     ctx: &RequestContext,

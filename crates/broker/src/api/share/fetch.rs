@@ -29,6 +29,8 @@ use crate::request::{Reply, RequestContext};
 
 /// Maximum number of unknown or unauthorized partitions in a share session. A session that exceeds it is closed.
 const MAX_UNKNOWN_PARTITIONS: usize = 1000;
+/// The `share_acquire_mode` that selects [`AcquireMode::RecordLimit`].
+const RECORD_LIMIT_MODE: i8 = 1;
 
 pub(crate) fn handle(
     parts: &Arc<NodeParts>,
@@ -62,10 +64,12 @@ pub(crate) fn handle(
     // A range holds its file open until it has been loaded.
     let uncached = Vec::from_iter(uncached.filter(|range| !is_scarce(range)));
 
-    let is_ready = uncached.is_empty() && fetch.revalidations.is_empty();
-    if is_ready {
-        // Acquire available records right away, to preserve the order of the connection's requests.
-        fetch.acquire_records(!timeout.is_zero());
+    // Acquire records right away, to preserve the order of the connection's requests. If something must be loaded
+    // first, acquire them after that instead.
+    let may_wait = !timeout.is_zero();
+    let must_load = !uncached.is_empty() || !fetch.revalidations.is_empty();
+    if !must_load {
+        fetch.acquire_records(may_wait);
     }
 
     Reply::later(async move {
@@ -73,8 +77,8 @@ pub(crate) fn handle(
             fetch.parts.disk_reads.load(uncached).await;
         }
         fetch.reload_stale_partitions().await;
-        if !is_ready && fetch.is_session_open() {
-            fetch.acquire_records(!timeout.is_zero());
+        if must_load && fetch.is_session_open() {
+            fetch.acquire_records(may_wait);
         }
         fetch.finish(acks, deadline).await
     })
@@ -134,32 +138,30 @@ fn update_session(
     }
 
     let sessions = &parts.coordinators.shares.partitions.sessions;
-    match request.share_session_epoch {
-        ShareSessions::INITIAL_EPOCH
-            if requested_partitions(request)
-                .any(|(_, partition)| !partition.acknowledgement_batches.is_empty()) =>
-        {
+    if request.share_session_epoch == ShareSessions::INITIAL_EPOCH {
+        let has_acks = requested_partitions(request)
+            .any(|(_, partition)| !partition.acknowledgement_batches.is_empty());
+        if has_acks {
             return invalid("the first request of a session cannot acknowledge records");
         }
-        ShareSessions::INITIAL_EPOCH => sessions.open(
+        sessions.open(
             id,
             ctx.connection.id,
             parts.node.config.load().shares.sessions_max as usize,
-        )?,
-        epoch => sessions.advance_epoch(id, epoch)?,
+        )?;
+    } else {
+        sessions.advance_epoch(id, request.share_session_epoch)?;
     }
 
     let forgotten = request.forgotten_topics_data.iter();
     let forgotten = forgotten
         .flat_map(|topic| topic.partitions.iter().map(|index| (TopicId(topic.topic_id), *index)));
     let requested = requested_partitions(request).map(|(key, _)| key);
-    let all = sessions.update(id, request.share_session_epoch, requested, forgotten);
+    let session_partitions = sessions.update(id, request.share_session_epoch, requested, forgotten);
 
-    Ok(if request.is_renew_ack || request.share_session_epoch == ShareSessions::FINAL_EPOCH {
-        Vec::new()
-    } else {
-        all
-    })
+    let only_acknowledges =
+        request.is_renew_ack || request.share_session_epoch == ShareSessions::FINAL_EPOCH;
+    Ok(if only_acknowledges { Vec::new() } else { session_partitions })
 }
 
 impl PendingShareFetch {
@@ -180,7 +182,7 @@ impl PendingShareFetch {
         let mut fetch = Self {
             parts: parts.clone(),
             ctx: ctx.clone(),
-            mode: if request.share_acquire_mode == 1 {
+            mode: if request.share_acquire_mode == RECORD_LIMIT_MODE {
                 AcquireMode::RecordLimit
             } else {
                 AcquireMode::BatchOptimized
@@ -285,7 +287,8 @@ impl PendingShareFetch {
         }
     }
 
-    /// Acquires records from the share-partitions, up to the request's limits.
+    /// Acquires records from the share-partitions, up to the request's limits, and deducts them from these limits.
+    /// `min_bytes` applies only if the request `may_wait`, and only until some partition has delivered records.
     fn acquire_records(&mut self, may_wait: bool) {
         let parts = self.parts.clone();
         let config = parts.coordinators.shares.partitions.config(&self.id.0);
@@ -316,7 +319,10 @@ impl PendingShareFetch {
                     self.max_records.saturating_sub(u32::try_from(count).unwrap_or(u32::MAX));
                 self.max_bytes = self.max_bytes.saturating_sub(records.len());
                 min_bytes = 0;
-                if release_acquired_if_scarce(records, bytes_read) {
+
+                let holds_scarce_descriptor = release_acquired_if_scarce(records, bytes_read);
+                if holds_scarce_descriptor {
+                    // The response must take no further partition.
                     self.max_bytes = 0;
                 }
                 bytes_read += records.len();
@@ -370,42 +376,28 @@ impl PendingShareFetch {
             && self.parts.coordinators.shares.partitions.sessions.contains(&self.id)
     }
 
+    /// Whether the fetch still has nothing to respond with, and may acquire records.
+    fn is_pending(&self) -> bool {
+        !self.is_done && self.is_session_open()
+    }
+
+    /// Waits for records and for the acknowledgements to be persisted, and builds the response.
     async fn finish(mut self, acks: PendingAcks, deadline: Instant) -> ShareFetchResponse {
         let parts = self.parts.clone();
-        let is_pending = |fetch: &Self| !fetch.is_done && fetch.is_session_open();
-        let mut may_wait = Instant::now() < deadline;
-        let meters = &parts.coordinators.shares.partitions.meters;
+        self.wait_for_records(&parts, deadline).await;
 
-        while may_wait && is_pending(&self) {
-            let _waiting = meters.track_waiting_fetch();
-            let wait = RequestWaiter::new(1);
-            self.share_partitions
-                .iter()
-                .for_each(|(_, share_partition)| share_partition.wake_on_change(&wait));
-
-            // Records may have arrived before the waiter was registered.
-            self.acquire_records(true);
-            may_wait = self.is_done || timeout_at(deadline, wait.wait_until_done()).await.is_ok();
-            meters.expired_fetches.mark((!may_wait).into());
-
-            if !self.is_done {
-                self.reauthorize();
-            }
-            if is_pending(&self) {
-                self.acquire_records(may_wait);
-            }
-        }
-
+        // Before responding without records, wait for those that need only a local sync to be committed.
         let partitions = self
             .share_partitions
             .iter()
             .map(|(_, share_partition)| share_partition.partition.clone());
-        if is_pending(&self)
-            && let Some(pending) = PendingCommits::for_unsynced(partitions)
+        if self.is_pending()
+            && let Some(commits) = PendingCommits::for_unsynced(partitions)
         {
-            pending.wait().await;
-            if is_pending(&self) {
-                self.acquire_records(false);
+            commits.wait().await;
+            if self.is_pending() {
+                let may_wait = false;
+                self.acquire_records(may_wait);
             }
         }
 
@@ -415,6 +407,33 @@ impl PendingShareFetch {
         }
 
         self.build_response()
+    }
+
+    /// Tries to acquire records after every change, until there is a result or the deadline has passed.
+    async fn wait_for_records(&mut self, parts: &NodeParts, deadline: Instant) {
+        let meters = &parts.coordinators.shares.partitions.meters;
+        let mut may_wait = Instant::now() < deadline;
+        while may_wait && self.is_pending() {
+            let _waiting = meters.track_waiting_fetch();
+            let waiter = RequestWaiter::new(1);
+            for (_, share_partition) in &self.share_partitions {
+                share_partition.wake_on_change(&waiter);
+            }
+
+            // Records may have arrived before the waiter was registered.
+            self.acquire_records(may_wait);
+            let has_expired =
+                !self.is_done && timeout_at(deadline, waiter.wait_until_done()).await.is_err();
+            meters.expired_fetches.mark(has_expired.into());
+            may_wait = !has_expired;
+
+            if !self.is_done {
+                self.reauthorize();
+            }
+            if self.is_pending() {
+                self.acquire_records(may_wait);
+            }
+        }
     }
 
     fn build_response(self) -> ShareFetchResponse {

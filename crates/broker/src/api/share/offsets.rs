@@ -109,12 +109,14 @@ async fn describe_group(
         };
     let requested = topics_to_describe(parts, ctx, group, &initialized);
 
-    let keys = requested.iter().flat_map(|topic| {
+    // Only partitions that exist and that the group has initialized have any state.
+    let existing = requested.iter().flat_map(|topic| {
         topic.indexes.iter().filter_map(|index| find_partition(parts, &topic.id, *index).ok())
     });
-    let to_summarize = to_partition_set(
-        keys.filter(|(id, index)| initialized.get(id).is_some_and(|all| all.contains(index))),
-    );
+    let to_summarize =
+        to_partition_set(existing.filter(|(id, index)| {
+            initialized.get(id).is_some_and(|indexes| indexes.contains(index))
+        }));
     if !to_summarize.is_empty() {
         ensure_state_topic(parts);
     }
@@ -211,18 +213,22 @@ async fn fetch_high_watermarks(
     parts: &NodeParts,
     partitions: &PartitionSet,
 ) -> BTreeMap<TopicIdPartition, Offset> {
+    const LATEST_TIMESTAMP: i64 = -1;
+    const CONSUMER_REPLICA_ID: i32 = -1;
+
     let mut requests: BTreeMap<(NodeId, TopicId), ListOffsetsTopic> = BTreeMap::new();
     for (id, indexes) in partitions {
         let image = parts.node.image.load();
         let Some(topic) = image.topic_by_id(*id) else { continue };
-        for (index, leader) in
-            indexes.iter().filter_map(|index| Some((index, topic.partitions.get(index)?.leader?)))
-        {
+        for index in indexes {
+            let Some(leader) = topic.partitions.get(index).and_then(|state| state.leader) else {
+                continue;
+            };
             let entry = requests.entry((leader, *id)).or_default();
             entry.name = Str::from(topic.name.as_str());
             entry.partitions.push(ListOffsetsPartition {
                 partition_index: index.to_wire(),
-                timestamp: -1,
+                timestamp: LATEST_TIMESTAMP,
                 ..Default::default()
             });
         }
@@ -230,13 +236,19 @@ async fn fetch_high_watermarks(
 
     let mut ends = BTreeMap::new();
     for ((leader, id), topic) in requests {
-        let request =
-            ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
+        let request = ListOffsetsRequest {
+            replica_id: CONSUMER_REPLICA_ID,
+            topics: vec![topic],
+            ..Default::default()
+        };
         let response = parts.coordinators.shares.store.links().send(leader, &request).await;
         let topics = response.into_iter().flat_map(|response| response.topics);
         for partition in topics.flat_map(|topic| topic.partitions) {
-            let key = PartitionIndex::from_wire(partition.partition_index).map(|index| (id, index));
-            ends.extend(key.zip(Offset::from_wire(partition.offset)));
+            if let Some(index) = PartitionIndex::from_wire(partition.partition_index)
+                && let Some(end) = Offset::from_wire(partition.offset)
+            {
+                ends.insert((id, index), end);
+            }
         }
     }
 
@@ -271,10 +283,12 @@ async fn reset_offsets(
 
     let mut starts = BTreeMap::new();
     for (id, topic) in &topics {
-        starts.extend(topic.partitions.iter().filter_map(|partition| {
-            let key = find_partition(parts, id, partition.partition_index).ok()?;
-            Some((key, Offset::from_wire(partition.start_offset)))
-        }));
+        for partition in &topic.partitions {
+            // A partition that is not found gets its error below.
+            if let Ok(key) = find_partition(parts, id, partition.partition_index) {
+                starts.insert(key, Offset::from_wire(partition.start_offset));
+            }
+        }
     }
 
     let group = GroupId::from(&*request.group_id);
@@ -289,7 +303,9 @@ async fn reset_offsets(
     let failed = parts
         .coordinators
         .shares
-        .initialize_group_state(&group, work, |id, index| *starts.get(&(id, index))?)
+        .initialize_group_state(&group, work, |id, index| {
+            starts.get(&(id, index)).copied().flatten()
+        })
         .await?;
     let failed: BTreeMap<_, _> =
         failed.into_iter().map(|(id, index, rejection)| ((id, index), rejection)).collect();
