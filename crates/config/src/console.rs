@@ -138,13 +138,16 @@ impl ConsoleConfig {
         let exposed = config.http_listener.as_ref().filter(|at| !is_loopback(&at.to_string()));
         let Some(address) = exposed else { return warnings };
 
-        if has_sasl && !config.http.has_login() {
+        let has_http_login = config.http.has_login();
+        if has_sasl && !has_http_login {
             warnings.push(format!(
                 "console users sign in on {address}, but its other routes show topic, group and client names to \
                  everybody: set ottla.http.token.file"
             ));
         }
-        if !has_sasl && !config.http.has_login() {
+
+        let uses_passwords = has_sasl || has_http_login;
+        if !uses_passwords {
             warnings.push(format!(
                 "the console on {address} serves records to other machines without authentication: add a SASL \
                  listener, or set ottla.http.password.file"

@@ -93,16 +93,8 @@ impl Layers {
             ));
         }
 
-        let first_ignored = |stored: &RawConfigs, applied: &RawConfigs| {
-            stored
-                .keys()
-                .find(|name| {
-                    !applied.contains_key(*name) && security_checks::is_security_config(name)
-                })
-                .cloned()
-        };
-        layers.ignored_security_config = first_ignored(&cluster, &layers.cluster)
-            .or_else(|| first_ignored(&broker, &layers.broker));
+        layers.ignored_security_config = first_ignored_security_config(&cluster, &layers.cluster)
+            .or_else(|| first_ignored_security_config(&broker, &layers.broker));
 
         (layers, ignored)
     }
@@ -378,23 +370,16 @@ pub fn is_list(resource: i8, name: &str) -> bool {
 }
 
 fn validate_names(target: Target, configs: &RawConfigs) -> Result<(), ConfigError> {
-    let select = |predicate: &dyn Fn(&str) -> bool| -> Vec<&str> {
-        configs.keys().map(String::as_str).filter(|name| predicate(name)).collect()
-    };
-    let reject = |text: &str, names: Vec<&str>| match names.as_slice() {
-        [] => Ok(()),
-        names => Err(ConfigError::rule_violation(format!("{text}: [{}]", names.join(", ")))),
-    };
     let scope = |name: &str| table::broker_key(name).map(|key| key.scope);
 
-    reject(
-        "Cannot update these configs dynamically",
-        select(&|name| scope(name) == Some(Scope::ReadOnly)),
-    )?;
-    reject(
+    reject_names(configs, "Cannot update these configs dynamically", |name| {
+        scope(name) == Some(Scope::ReadOnly)
+    })?;
+    reject_names(
+        configs,
         "These security configs can be dynamically updated only per-listener using the listener \
          prefix",
-        select(&|name| SSL_STORE_KEYS.contains(&name)),
+        |name| SSL_STORE_KEYS.contains(&name),
     )?;
 
     for (name, text) in configs {
@@ -406,23 +391,45 @@ fn validate_names(target: Target, configs: &RawConfigs) -> Result<(), ConfigErro
     }
 
     if target == Target::ClusterDefault {
-        reject(
+        reject_names(
+            configs,
             "Cannot update these configs at default cluster level, broker id must be specified",
-            select(&|name| match table::listener_base(name) {
+            |name| match table::listener_base(name) {
                 Some(base) => !CLUSTER_LEVEL_LISTENER_KEYS.contains(&base),
                 None => scope(name) == Some(Scope::PerBroker),
-            }),
+            },
         )?;
     }
 
-    reject(
+    reject_names(
+        configs,
         "These configs require a Java class or a feature that Ottla does not support",
-        select(&|name| {
+        |name| {
             let text = configs.get(name).map_or("", String::as_str);
             // With `secured = false`, TLS-only and SASL-only keys are skipped; the cross-key rules check them later.
             security_checks::unsupported_feature(name, text, false).is_some()
-        }),
+        },
     )
+}
+
+/// Fails with `text` and the names of the configs that are `is_rejected`, if there are any.
+fn reject_names(
+    configs: &RawConfigs,
+    text: &str,
+    is_rejected: impl Fn(&str) -> bool,
+) -> Result<(), ConfigError> {
+    let names: Vec<&str> =
+        configs.keys().map(String::as_str).filter(|name| is_rejected(name)).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    Err(ConfigError::rule_violation(format!("{text}: [{}]", names.join(", "))))
+}
+
+/// The name of the first security config that is `stored` but not `applied`.
+fn first_ignored_security_config(stored: &RawConfigs, applied: &RawConfigs) -> Option<String> {
+    let mut ignored = stored.keys().filter(|name| !applied.contains_key(*name));
+    ignored.find(|name| security_checks::is_security_config(name)).cloned()
 }
 
 /// Returns the stored configs that are valid for `target`.

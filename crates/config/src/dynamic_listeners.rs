@@ -20,7 +20,8 @@ pub fn is_listener_config(name: &str) -> bool {
 pub(crate) fn fallback_configs(static_config: &RawConfigs, dynamic: &RawConfigs) -> RawConfigs {
     let mut fallback = dynamic.clone();
     fallback.retain(|name, _| !is_listener_config(name));
-    if fallback.len() == dynamic.len() {
+    let has_listener_configs = fallback.len() < dynamic.len();
+    if !has_listener_configs {
         return fallback;
     }
 
@@ -36,7 +37,7 @@ pub(crate) fn fallback_configs(static_config: &RawConfigs, dynamic: &RawConfigs)
         dynamic.get("listener.security.protocol.map").map(|map| split_list(map));
 
     let mut retained = Vec::new();
-    let mut removed = Vec::new();
+    let mut has_removed = false;
     for entry in split_list(static_value) {
         let name = parse_listener_endpoint(&entry)
             .map(|(name, ..)| name.to_uppercase())
@@ -51,11 +52,11 @@ pub(crate) fn fallback_configs(static_config: &RawConfigs, dynamic: &RawConfigs)
         if (keeps_endpoint && keeps_protocol) || is_required {
             retained.push(entry);
         } else {
-            removed.push(entry);
+            has_removed = true;
         }
     }
 
-    if !removed.is_empty() {
+    if has_removed {
         fallback.insert("listeners".to_owned(), retained.join(","));
     }
     fallback

@@ -119,6 +119,7 @@ fn explain_key(resource: &str, key: &Key, settings: Option<&Settings>) -> String
     if resource == "broker" {
         lines.push(format!("  update mode {}", update_mode(key.scope)));
         let variable = env::variable_for_key(key.name);
+        // Show the variable only if it maps back to this key.
         if env::key_of(&variable).as_deref() == Some(key.name) {
             lines.push(format!("  environment {variable}"));
         }

@@ -153,6 +153,7 @@ fn parse_sections(text: &str, java: &SystemProperties) -> Result<Vec<Section>, S
             ('/', _) => while rest.next_if(|next| !['\n', '\r'].contains(next)).is_some() {},
             ('"' | '\'', _) => {
                 let mut contents = read_quoted(&mut rest, char, &mut line);
+                // Only option values may refer to system properties.
                 if pending.trim_end().ends_with('=') {
                     contents = java.expand(&contents).ok_or_else(|| {
                         format!("line {line} refers to a system property that is empty or not set: add -DNAME=VALUE to KAFKA_OPTS")
@@ -163,12 +164,7 @@ fn parse_sections(text: &str, java: &SystemProperties) -> Result<Vec<Section>, S
                 pending.push(char);
             }
             ('{', None) => {
-                let text = std::mem::take(&mut pending);
-                let name = text.trim().trim_matches(['"', '\'']).to_owned();
-                let is_quoted = name != text.trim();
-                if name.contains(' ') && !is_quoted {
-                    return Err(format!("line {line}: unexpected text before the section's name"));
-                }
+                let name = parse_section_name(&std::mem::take(&mut pending), line)?;
                 if !names.insert(name.clone()) {
                     return Err(format!("line {line}: an earlier section has the same name"));
                 }
@@ -198,6 +194,17 @@ fn parse_sections(text: &str, java: &SystemProperties) -> Result<Vec<Section>, S
         None if pending.trim().is_empty() => Ok(sections),
         None => Err(format!("line {line}: text outside a section")),
     }
+}
+
+/// Parses the text before a section's opening brace. A name may contain spaces only if it is quoted.
+fn parse_section_name(text: &str, line: usize) -> Result<String, String> {
+    let text = text.trim();
+    let name = text.trim_matches(['"', '\'']);
+    let is_quoted = name != text;
+    if name.contains(' ') && !is_quoted {
+        return Err(format!("line {line}: unexpected text before the section's name"));
+    }
+    Ok(name.to_owned())
 }
 
 /// Skips the rest of a `/* */` comment.

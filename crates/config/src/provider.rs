@@ -185,27 +185,26 @@ fn read_provider_params(
     let prefix = format!("config.providers.{name}.param.");
     let mut provider = Provider { kind, allowed_paths: Vec::new(), allowed_variables: None };
 
+    // The keys are sorted, so those with the prefix are adjacent.
     for (key, text) in texts.range(prefix.clone()..) {
-        match key.strip_prefix(&prefix) {
-            Some("allowed.paths") if kind != ProviderKind::Env => {
+        let Some(param) = key.strip_prefix(&prefix) else { break };
+        let invalid = |reason: &str| ConfigError::invalid_value(key, text, reason);
+
+        match param {
+            "allowed.paths" if kind != ProviderKind::Env => {
                 provider.allowed_paths = split_list(text)
             }
-            Some("allowlist.pattern") if kind == ProviderKind::Env => {
-                let pattern = ottla_pattern::Dialect::Java.compile_anchored(text);
-                provider.allowed_variables = Some(pattern.map_err(|_| {
-                    ConfigError::invalid_value(
-                        key,
-                        text,
-                        "invalid or unsupported regular expression",
-                    )
-                })?);
+            "allowlist.pattern" if kind == ProviderKind::Env => {
+                let pattern = ottla_pattern::Dialect::Java
+                    .compile_anchored(text)
+                    .map_err(|_| invalid("invalid or unsupported regular expression"))?;
+                provider.allowed_variables = Some(pattern);
             }
-            Some(_) => {
+            _ => {
                 let reason =
                     "Ottla does not support this provider parameter and would not enforce it";
-                return Err(ConfigError::invalid_value(key, text, reason));
+                return Err(invalid(reason));
             }
-            None => break,
         }
     }
 

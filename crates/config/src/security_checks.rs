@@ -111,21 +111,29 @@ fn listener_mismatch_reason(
     texts: &RawConfigs,
     config: &SecurityConfig,
 ) -> Option<String> {
-    let (layer, uses): (_, fn(SecurityProtocol) -> bool) = match base_name.split('.').next()? {
-        "ssl" | "ottla" => ("TLS", SecurityProtocol::has_tls),
-        "sasl" | "connections" => ("SASL", SecurityProtocol::has_sasl),
-        _ => return None,
-    };
-    let listeners = config.listeners.iter().filter(|(_, listener)| uses(listener.protocol));
-    let listeners =
-        Vec::from_iter(listeners.map(|(name, listener)| (name.to_lowercase(), listener)));
+    let (layer, uses_layer): (_, fn(SecurityProtocol) -> bool) =
+        match base_name.split('.').next()? {
+            "ssl" | "ottla" => ("TLS", SecurityProtocol::has_tls),
+            "sasl" | "connections" => ("SASL", SecurityProtocol::has_sasl),
+            _ => return None,
+        };
+    let listeners: Vec<_> = config
+        .listeners
+        .iter()
+        .filter(|(_, security)| uses_layer(security.protocol))
+        .map(|(listener, security)| (listener.to_lowercase(), security))
+        .collect();
 
-    if let Some((prefix, _)) = name.strip_prefix("listener.name.").and_then(|it| it.split_once('.'))
+    if let Some(rest) = name.strip_prefix("listener.name.")
+        && let Some((prefix, _)) = rest.split_once('.')
     {
-        return listeners.iter().all(|(listener, _)| listener != prefix).then(|| {
-            format!("no {layer} listener on this node matches the prefix {prefix}, which must be the listener name \
-                 in lower case")
-        });
+        if listeners.iter().any(|(listener, _)| listener == prefix) {
+            return None;
+        }
+        return Some(format!(
+            "no {layer} listener on this node matches the prefix {prefix}, which must be the listener name in lower \
+             case"
+        ));
     }
 
     if listeners.is_empty() {

@@ -55,6 +55,7 @@ pub fn validate_group_configs(
     configs: &RawConfigs,
     broker: &RawConfigs,
 ) -> Result<(), ConfigError> {
+    // An unknown name is reported before any invalid value.
     for name in configs.keys() {
         require_known(table::group_key(name), "group", name)?;
     }
@@ -64,8 +65,8 @@ pub fn validate_group_configs(
 
     let number = |name: &str| numeric_group_config(name, configs, broker);
     for key in table::GROUP {
-        let optional = key.name.ends_with("assignment.interval.ms");
-        if optional && !configs.contains_key(key.name) {
+        let is_checked_only_if_set = key.name.ends_with("assignment.interval.ms");
+        if is_checked_only_if_set && !configs.contains_key(key.name) {
             continue;
         }
         if let Some(value) = number(key.name) {

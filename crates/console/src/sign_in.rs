@@ -139,12 +139,13 @@ async fn authenticate(console: &Console, credentials: Credentials) -> Result<Ses
     let mechanisms = offered_mechanisms(&listeners);
 
     if mechanisms.is_empty() {
-        let matches = |code: &Secret| {
+        // Without SASL, the password is the console's access code.
+        let is_correct = |code: &Secret| {
             code.expose().as_bytes().ct_eq(password.expose().trim().as_bytes()).into()
         };
 
         return match listeners.into_iter().next() {
-            Some((options, _)) if console.settings.access_code.as_ref().is_some_and(matches) => {
+            Some((options, _)) if console.settings.access_code.as_ref().is_some_and(is_correct) => {
                 Ok(Session::new(None, options))
             }
             _ => Err(ApiError::denied(
@@ -160,16 +161,19 @@ async fn authenticate(console: &Console, credentials: Credentials) -> Result<Ses
         None => Login::Plain { user: user.clone(), password },
     };
 
+    // Try each listener that offers the mechanism. The initial error remains if there is none.
     let mut error =
         ApiError::invalid(format!("the mechanism must be one of {}", mechanisms.join(", ")));
-    for (mut options, _) in listeners.into_iter().filter(|(_, it)| it.contains(&mechanism)) {
+    for (mut options, _) in
+        listeners.into_iter().filter(|(_, offered)| offered.contains(&mechanism))
+    {
         options.connection.login = Some(login.clone());
         let session = Session::new(Some(user.clone()), options);
 
         let connected = session.caller().admin().client().connect_to_any_broker().await;
         match connected {
             Ok(_) => return Ok(session),
-            // A rejection says more than an unreachable listener.
+            // Keep an earlier rejection, which says more than an unreachable listener.
             Err(_) if error.failure.exit == Exit::Denied => {}
             Err(failed) => error = failed.into(),
         }

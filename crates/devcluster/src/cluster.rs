@@ -73,6 +73,7 @@ impl Cluster {
         });
         let overrides = overrides.collect::<Result<Vec<_>, Failure>>()?;
 
+        // Formatting the first node yields the cluster ID for the others.
         let mut id: Option<String> = None;
         for spec in &specs {
             let text = plan::render_properties(spec, &specs, &overrides).map_err(Failure::usage)?;

@@ -66,24 +66,21 @@ impl ControlCommand {
         let numbers: Vec<u32> =
             rest.iter().map(|segment| segment.parse().ok()).collect::<Option<_>>()?;
 
-        let action = match *verb {
-            "kill" => Some(NodeAction::Kill),
-            "stop" => Some(NodeAction::Stop),
-            "start" => Some(NodeAction::Start),
-            "pause" => Some(NodeAction::Pause),
-            "continue" => Some(NodeAction::Continue),
-            _ => None,
-        };
-        if let Some(action) = action {
-            let [node] = numbers[..] else { return None };
-            return Some(Self::Node(NodeId(node), action));
+        let on_node = |node: u32, action| Some(Self::Node(NodeId(node), action));
+        match (*verb, &numbers[..]) {
+            ("kill", &[node]) => on_node(node, NodeAction::Kill),
+            ("stop", &[node]) => on_node(node, NodeAction::Stop),
+            ("start", &[node]) => on_node(node, NodeAction::Start),
+            ("pause", &[node]) => on_node(node, NodeAction::Pause),
+            ("continue", &[node]) => on_node(node, NodeAction::Continue),
+            ("slow", &[ms, node]) => on_node(node, NodeAction::Slow(millis(ms))),
+            _ => Self::parse_route_change(verb, &numbers),
         }
+    }
 
-        if let ("slow", [ms, node]) = (*verb, &numbers[..]) {
-            return Some(Self::Node(NodeId(*node), NodeAction::Slow(millis(*ms))));
-        }
-
-        let (change, nodes) = match (*verb, &numbers[..]) {
+    /// Parses a command that changes the routes between nodes.
+    fn parse_route_change(verb: &str, numbers: &[u32]) -> Option<Self> {
+        let (change, nodes) = match (verb, numbers) {
             ("heal", []) => (RouteChange::Heal, &[][..]),
             ("cut" | "mute", nodes) => (RouteChange::SetState(RouteState::Held), nodes),
             ("break", nodes) => (RouteChange::SetState(RouteState::Broken), nodes),
@@ -97,10 +94,8 @@ impl ControlCommand {
             _ => return None,
         };
 
-        Some(Self::Routes(
-            PairSelector { first, second, is_bidirectional: *verb != "mute" },
-            change,
-        ))
+        let pairs = PairSelector { first, second, is_bidirectional: verb != "mute" };
+        Some(Self::Routes(pairs, change))
     }
 }
 

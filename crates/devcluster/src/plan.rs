@@ -75,30 +75,12 @@ pub(crate) fn plan_nodes(
     for number in 1..=size.brokers + size.controllers {
         let id = NodeId(number);
         let is_broker = number <= size.brokers;
+        // Without dedicated controllers, every broker is one too.
         let is_controller = !is_broker || size.controllers == 0;
 
-        let mut listener = |is_needed: bool| {
-            let open = |ports: &mut _| {
-                let bound = PortAllocator::allocate_port(ports)?;
-                Ok::<_, io::Error>(Listener {
-                    port: bound,
-                    proxy: PortAllocator::open_proxy(ports, id, bound)?,
-                })
-            };
-            is_needed.then(|| open(ports)).transpose()
-        };
-        let broker = listener(is_broker)?;
-        let controller = listener(is_controller)?;
-
-        let client_port = match port {
-            _ if !is_broker => None,
-            None => Some(ports.allocate_port()?),
-            Some(first) => {
-                let overflow = || io::Error::other("--port is too high for this number of nodes");
-                let next = u16::try_from(number - 1).ok().and_then(|n| first.checked_add(n));
-                Some(next.ok_or_else(overflow)?)
-            }
-        };
+        let broker = if is_broker { Some(open_listener(ports, id)?) } else { None };
+        let controller = if is_controller { Some(open_listener(ports, id)?) } else { None };
+        let client_port = if is_broker { Some(choose_client_port(ports, id, port)?) } else { None };
 
         specs.push(NodeSpec {
             id,
@@ -115,6 +97,25 @@ pub(crate) fn plan_nodes(
         });
     }
     Ok(specs)
+}
+
+/// Allocates the port of an inter-node listener, and opens the proxy in front of it.
+fn open_listener(ports: &mut impl PortAllocator, node: NodeId) -> io::Result<Listener> {
+    let port = ports.allocate_port()?;
+    let proxy = ports.open_proxy(node, port)?;
+    Ok(Listener { port, proxy })
+}
+
+/// Counts up from `first_port`, which belongs to broker 1. Without it, allocates a free port.
+fn choose_client_port(
+    ports: &mut impl PortAllocator,
+    broker: NodeId,
+    first_port: Option<u16>,
+) -> io::Result<u16> {
+    let Some(first_port) = first_port else { return ports.allocate_port() };
+
+    let port = u16::try_from(broker.0 - 1).ok().and_then(|offset| first_port.checked_add(offset));
+    port.ok_or_else(|| io::Error::other("--port is too high for this number of nodes"))
 }
 
 /// Renders one node's properties. `overrides`, from the command line, replace the defaults.

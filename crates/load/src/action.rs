@@ -100,6 +100,7 @@ impl Worker {
         runner: Arc<ScenarioRunner>,
         mut inbox: UnboundedReceiver<Iteration>,
     ) {
+        // A writer has its own loop, because its iterations overlap.
         if let WorkerKind::Produce(writer) = self.0 {
             return writer.run(inbox).await;
         }
@@ -107,6 +108,7 @@ impl Worker {
         while let Some(iteration) = inbox.recv().await {
             let result = tokio::select! {
                 result = self.run_iteration(&runner, iteration) => result,
+                // A VU gets no iteration while it runs one, so this means that the inbox was closed.
                 _ = inbox.recv() => break,
             };
             if let Err(error) = &result {
@@ -144,6 +146,7 @@ impl Worker {
         };
 
         match &mut self.0 {
+            // `run` hands a writer over to its own loop.
             WorkerKind::Produce(_) => {}
             WorkerKind::Transaction(transactor) => transactor.run_transaction(iteration).await?,
             WorkerKind::Share(member) => member.run_iteration().await?,
@@ -219,12 +222,11 @@ async fn run_admin_call(
 ) -> Result<(), ClientError> {
     let topic_names: Vec<&str> = runner.scenario.topics.iter().map(String::as_str).collect();
     match call {
-        AdminCall::Metadata => drop(
-            admin
-                .client()
-                .metadata((!topic_names.is_empty()).then_some(&topic_names), false)
-                .await?,
-        ),
+        AdminCall::Metadata => {
+            // `None` requests all topics.
+            let selected = if topic_names.is_empty() { None } else { Some(topic_names.as_slice()) };
+            admin.client().metadata(selected, false).await?;
+        }
         AdminCall::ListGroups => drop(admin.list_groups().await?),
         AdminCall::ListOffsets => {
             for topic in topic_names {
@@ -234,11 +236,9 @@ async fn run_admin_call(
         AdminCall::CreateAndDelete => {
             let name =
                 format!("load-{:08x}-{}-{}", runner.shared.run_id, runner.index, iteration.number);
-            admin
-                .create_topics(&[NewTopic { name: name.clone(), ..NewTopic::default() }], false)
-                .await?
-                .pop()
-                .transpose()?;
+            let topic = NewTopic { name: name.clone(), ..NewTopic::default() };
+            admin.create_topics(&[topic], false).await?.pop().transpose()?;
+
             topics::delete(admin, &[name]).await?;
         }
     }

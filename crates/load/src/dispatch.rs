@@ -286,9 +286,10 @@ impl ScenarioRunner {
         DispatchState { pacer, outcomes, inboxes, workers, .. }: &mut DispatchState,
     ) -> Option<Duration> {
         let producers = self.shared_producer_count();
-        let dropped = pacer.counts.dropped;
+        let dropped_before = pacer.counts.dropped;
         let next = pacer.advance(self.scenario_time(), &mut |command| match command {
             PacerCommand::Start(iteration) => {
+                // Shared producers take the iterations in turn. Otherwise, each VU has its own worker.
                 let index =
                     producers.map_or(iteration.vu, |count| iteration.number as usize % count);
                 let inbox = grow_and_get_slot(inboxes, index)
@@ -297,6 +298,7 @@ impl ScenarioRunner {
                 let _ =
                     inbox.send(Iteration { due: iteration.due + self.scenario.start, ..iteration });
             }
+            // Closing the inbox stops the VU's worker. A shared producer keeps running.
             PacerCommand::Retire(vu) if producers.is_none() => {
                 *grow_and_get_slot(inboxes, vu) = None
             }
@@ -307,12 +309,10 @@ impl ScenarioRunner {
                 outcomes,
             ),
         });
-        if dropped < pacer.counts.dropped {
-            self.meter.lock().increment_counter(
-                Metric::Dropped,
-                self.now(),
-                pacer.counts.dropped - dropped,
-            );
+
+        if pacer.counts.dropped > dropped_before {
+            let newly_dropped = pacer.counts.dropped - dropped_before;
+            self.meter.lock().increment_counter(Metric::Dropped, self.now(), newly_dropped);
         }
         next
     }

@@ -9,7 +9,7 @@ mod series;
 mod sink;
 
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -172,22 +172,11 @@ impl Outputs {
         };
 
         for (index, output) in options.outputs.iter().enumerate() {
+            let earlier_outputs = options.outputs.iter().take(index);
+            let inputs = plan.files.iter().chain(&options.protected_files);
+            check_target(output, inputs, earlier_outputs)?;
+
             let Output { format, target, .. } = output;
-            let is_target = |path: &Path| output.is_file() && is_same_file(target, path);
-
-            let mut inputs = plan.files.iter().chain(&options.protected_files);
-            if let Some(input) = inputs.find(|input| is_target(input)) {
-                return Err(format!(
-                    "the output {target} would overwrite the input file {}",
-                    input.display()
-                ));
-            }
-
-            let mut earlier = options.outputs.iter().take(index);
-            if earlier.any(|other| other.target == *target || is_target(other.target.as_ref())) {
-                return Err("two outputs write to the same file or address".to_owned());
-            }
-
             match format {
                 OutputFormat::Json | OutputFormat::Csv => {
                     let sink = Sink::open(target)?;
@@ -244,6 +233,27 @@ impl Outputs {
                 .unwrap_or_else(|reason| summary.fail(RunOutcome::Failed, reason));
         }
     }
+}
+
+/// Rejects an output that would overwrite an input file, or that shares its target with another output.
+fn check_target<'a>(
+    output: &Output,
+    mut inputs: impl Iterator<Item = &'a PathBuf>,
+    mut others: impl Iterator<Item = &'a Output>,
+) -> Result<(), String> {
+    let target = &output.target;
+    let is_target = |path: &Path| output.is_file() && is_same_file(target, path);
+
+    if let Some(input) = inputs.find(|input| is_target(input)) {
+        return Err(format!(
+            "the output {target} would overwrite the input file {}",
+            input.display()
+        ));
+    }
+    if others.any(|other| other.target == *target || is_target(other.target.as_ref())) {
+        return Err("two outputs write to the same file or address".to_owned());
+    }
+    Ok(())
 }
 
 /// Formats a Unix time in UTC with a chrono format string.

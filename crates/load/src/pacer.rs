@@ -186,16 +186,17 @@ impl Pacer {
         now: Duration,
         emit: &mut impl FnMut(PacerCommand),
     ) -> Option<Duration> {
-        let next = match &self.executor {
-            Executor::Arrivals { .. } => match self.start_arrivals(now, emit) {
-                Some(next) => return Some(next),
-                None => self.end,
-            },
-            _ if self.end <= now => {
+        let next_call = match &self.executor {
+            // Arrivals that were due before the end are started even if this call comes after it.
+            Executor::Arrivals { .. } => {
+                if let Some(next_arrival) = self.start_arrivals(now, emit) {
+                    return Some(next_arrival);
+                }
+                self.end
+            }
+            Executor::Iterations { .. } | Executor::Vus { .. } if self.is_ending(now) => {
                 // An idle group member would block the rebalance that the running ones wait for.
-                let is_idle =
-                    |index: &usize| self.vus.get(*index).is_some_and(|vu| vu.running.is_none());
-                self.idle.drain(..).filter(is_idle).for_each(|vu| emit(PacerCommand::Retire(vu)));
+                self.retire_idle_vus(emit);
                 self.end
             }
             Executor::Iterations { vus, iterations, .. } => {
@@ -205,29 +206,46 @@ impl Pacer {
                 self.end
             }
             Executor::Vus { ramps, ramp_down } => {
+                let max_per_vu = u64::MAX;
                 self.set_target_vus(target_vus_at(ramps, now, self.segment), now + *ramp_down);
-                self.restart_idle_vus(now, u64::MAX, emit);
+                self.restart_idle_vus(now, max_per_vu, emit);
                 now + RAMP_STEP
             }
         };
 
-        if now < self.end && self.planned != Some(self.counts.complete) {
-            return Some(next.min(self.end));
+        let has_completed_all = self.planned == Some(self.counts.complete);
+        if !self.is_ending(now) && !has_completed_all {
+            return Some(next_call.min(self.end));
         }
+
+        // No more iterations start. Those that are running get the grace period.
         if self.counts.running() > 0 && now < self.end + self.grace {
             return Some(self.end + self.grace);
         }
 
+        self.finish(emit);
+        None
+    }
+
+    fn retire_idle_vus(&mut self, emit: &mut impl FnMut(PacerCommand)) {
+        for index in self.idle.drain(..) {
+            if self.vus.get(index).is_some_and(|vu| vu.running.is_none()) {
+                emit(PacerCommand::Retire(index));
+            }
+        }
+    }
+
+    /// Interrupts the running iterations, and counts the planned ones that never started as dropped.
+    fn finish(&mut self, emit: &mut impl FnMut(PacerCommand)) {
         for iteration in self.vus.iter_mut().filter_map(|vu| vu.running.take()) {
             self.counts.interrupted += 1;
             emit(PacerCommand::Interrupt { iteration, is_ramp_down: false });
         }
+
         if let Some(planned) = self.planned {
             self.counts.scheduled = planned;
             self.counts.dropped = planned - self.counts.started;
         }
-
-        None
     }
 
     /// Returns when the next arrival is due, or `None` after the last one.

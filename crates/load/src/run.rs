@@ -149,17 +149,10 @@ async fn run_plan(
         run.report_warnings();
         run.generate_load(shared, interrupt).await;
         run.judge_scenarios();
-        let skip_checks = Arc::clone(&run.options.skip_checks);
-        tokio::select! {
-            biased;
-            () = skip_checks.notified() => {
-                run.summary.early_ending = Some(RunOutcome::Interrupted);
-                run.summary.warnings.push("the log was not verified".to_owned());
-            }
-            () = run.run_checks(shared) => {}
-        }
+        run.run_checks_unless_skipped(shared).await;
     }
 
+    // Clean up even if the setup failed, because it may have created some of the topics.
     run.scenarios.iter().for_each(|scenario| drop(scenario.shut_down()));
     run.reset_share_groups().await;
     run.tear_down().await;
@@ -229,6 +222,8 @@ impl Run<'_> {
                 Arc::clone(&shared),
                 self.outputs.wants_samples(),
             );
+
+            // Register the runner first, so that it is shut down even if the next steps fail.
             self.scenarios.push(Arc::clone(&runner));
             configure_share_group(&self.admin, &shared, scenario, AlterOp::Set).await?;
             runner.prepare().await?;
@@ -272,6 +267,18 @@ impl Run<'_> {
                 ),
                 Err(reason) => self.summary.fail(RunOutcome::Failed, reason),
             }
+        }
+    }
+
+    async fn run_checks_unless_skipped(&mut self, shared: &RunContext) {
+        let skip_checks = Arc::clone(&self.options.skip_checks);
+        tokio::select! {
+            biased;
+            () = skip_checks.notified() => {
+                self.summary.early_ending = Some(RunOutcome::Interrupted);
+                self.summary.warnings.push("the log was not verified".to_owned());
+            }
+            () = self.run_checks(shared) => {}
         }
     }
 
@@ -476,12 +483,15 @@ impl Run<'_> {
             read_back(&self.admin, shared, &plan.scenarios, plan.teardown_timeout, &mut progress)
                 .await;
 
-        for ((scenario, check), (checked, failed)) in
-            counts.into_iter().filter(|(_, counts)| counts.0 > 0)
-        {
+        for ((scenario, check), (checked, failed)) in counts {
+            if checked == 0 {
+                continue;
+            }
             let Some(mut meter) = self.scenarios.get(scenario).map(|it| it.meter.lock()) else {
                 continue;
             };
+
+            // The totals count every pass as 1 and every failure as 0, but the outputs get one sample per check.
             let key = SeriesKey::tagged(Metric::Checks, check.name());
             meter.add_unsampled(key, 1.0, checked.saturating_sub(failed));
             meter.add_unsampled(key, 0.0, failed);

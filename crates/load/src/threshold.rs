@@ -188,28 +188,14 @@ impl Condition {
         let found = OPERATORS
             .iter()
             .find_map(|(operator, holds_if)| Some((text.split_once(operator)?, *holds_if)));
-        let ((stat, limit), holds_if) =
-            found.ok_or_else(|| format!("`{text}` is not a comparison such as p(99)<200"))?;
-        let stat = stat.trim();
-        let limit = limit.trim();
-
-        let known: Vec<String> = Stat::for_kind(kind).iter().map(Stat::to_string).collect();
-        let unknown_stat = || {
-            unknown_name_error(
-                &format!("{} statistic", kind.k6_type().0),
-                stat,
-                known.iter().map(String::as_str),
-            )
+        let Some(((stat_text, limit_text), holds_if)) = found else {
+            return Err(format!("`{text}` is not a comparison such as p(99)<200"));
         };
-        let stat =
-            Stat::parse(stat).filter(|stat| stat.applies_to(kind)).ok_or_else(unknown_stat)?;
 
-        let number = limit.parse().ok().filter(|limit: &f64| limit.is_finite());
-        let number = number.or_else(|| match kind {
-            MetricKind::Trend => parse_plan_duration(limit).map(millis),
-            _ => None,
-        });
-        let limit = number.ok_or_else(|| format!("`{limit}` in `{text}` is not a number"))?;
+        let stat = parse_stat(stat_text.trim(), kind)?;
+        let limit_text = limit_text.trim();
+        let limit = parse_limit(limit_text, kind)
+            .ok_or_else(|| format!("`{limit_text}` in `{text}` is not a number"))?;
 
         Ok(Self { text: text.to_owned(), stat, holds_if, limit, abort_after: None })
     }
@@ -220,5 +206,27 @@ impl Condition {
         value
             .and_then(|value| value.partial_cmp(&self.limit))
             .is_some_and(|order| self.holds_if.contains(&order))
+    }
+}
+
+/// Parses the name of a statistic that metrics of this kind have.
+fn parse_stat(text: &str, kind: MetricKind) -> Result<Stat, String> {
+    if let Some(stat) = Stat::parse(text)
+        && stat.applies_to(kind)
+    {
+        return Ok(stat);
+    }
+
+    let known: Vec<String> = Stat::for_kind(kind).iter().map(Stat::to_string).collect();
+    let what = format!("{} statistic", kind.k6_type().0);
+    Err(unknown_name_error(&what, text, known.iter().map(String::as_str)))
+}
+
+/// Parses a finite number or, for a trend, a duration, which it returns in milliseconds.
+fn parse_limit(text: &str, kind: MetricKind) -> Option<f64> {
+    match text.parse::<f64>() {
+        Ok(number) if number.is_finite() => Some(number),
+        _ if kind == MetricKind::Trend => parse_plan_duration(text).map(millis),
+        _ => None,
     }
 }

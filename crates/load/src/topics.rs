@@ -32,10 +32,12 @@ impl CreatedTopics {
         for topic in &plan.topics {
             let admin = Admin::new(admin.client().clone());
             let new = topic.clone();
+            // The request runs as a task, so that it outlives an interrupted setup and its topic can still be deleted.
             self.request.spawn(async move {
                 admin.create_topics(std::slice::from_ref(&new), false).await?.pop().transpose()?;
                 Ok(new.name)
             });
+
             match self.finish_request().await {
                 Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {
                     let writes = plan.scenarios.iter().any(|it| it.writes_to(&topic.name));

@@ -37,6 +37,7 @@ pub(crate) fn failures(
 ) -> Vec<String> {
     let Some(scenario) = plan.scenarios.get(index) else { return Vec::new() };
 
+    // A threshold on a metric replaces the default verdict on it.
     let is_judged = |metric| plan.thresholds.iter().any(|it| it.judges(metric, index));
     let allows_failures = is_judged(Metric::IterationFailed)
         || (matches!(scenario.action, Action::Produce { .. }) && is_judged(Metric::ProduceFailed));
@@ -126,31 +127,32 @@ pub(crate) fn warnings(
     records: RecordCounts,
 ) -> Vec<String> {
     let Progress { scheduled, dropped, .. } = *progress;
-    let cause = match scenario.executor {
-        Executor::Arrivals { .. } => {
-            "no VU was free, so latencies are understated; increase `maxVUs`"
-        }
-        _ => "`maxDuration` was reached",
-    };
+    let mut warnings = Vec::new();
+
+    if dropped > 0 {
+        let cause = match scenario.executor {
+            Executor::Arrivals { .. } => {
+                "no VU was free, so latencies are understated; increase `maxVUs`"
+            }
+            _ => "`maxDuration` was reached",
+        };
+        warnings.push(format!("{dropped} of {scheduled} iterations were dropped because {cause}"));
+    }
 
     let cancelled = progress.cancelled();
+    if cancelled > 0 {
+        warnings.push(format!(
+            "{cancelled} of {scheduled} iterations were cancelled when their VU was stopped"
+        ));
+    }
+
     let reads_only =
         matches!(scenario.action, Action::Consume) || scenario.source_topic().is_some();
+    if reads_only && progress.succeeded() > 0 && records.received == 0 {
+        warnings.push("there were no records to consume".to_owned());
+    }
 
-    [
-        (dropped > 0)
-            .then(|| format!("{dropped} of {scheduled} iterations were dropped because {cause}")),
-        (cancelled > 0).then(|| {
-            format!(
-                "{cancelled} of {scheduled} iterations were cancelled when their VU was stopped"
-            )
-        }),
-        (reads_only && progress.succeeded() > 0 && records.received == 0)
-            .then(|| "there were no records to consume".to_owned()),
-    ]
-    .into_iter()
-    .flatten()
-    .collect()
+    warnings
 }
 
 #[cfg(test)]

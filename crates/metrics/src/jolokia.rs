@@ -209,6 +209,7 @@ impl Jolokia {
                 Ok(value_at_path(value, path))
             }
             Action::List(path) => Ok(list_mbeans(beans, path, options)),
+            // No MBean has writable attributes or operations, but a missing MBean is reported first.
             Action::Write { name, attribute } => {
                 beans
                     .get(name)
@@ -317,35 +318,42 @@ fn value_at_path(mut value: Value, path: &[String]) -> Value {
 /// Builds the value of a `list` response: the tree of domains and MBeans under `path`, down to `maxDepth`.
 fn list_mbeans(beans: &Beans<'_>, path: &[String], options: Options) -> Value {
     let depth = if options.max_depth == 0 { usize::MAX } else { options.max_depth };
-    if depth <= path.len().min(2) {
-        return json!(1);
-    }
 
-    if let [domain, properties, rest @ ..] = path {
-        let name = ObjectName::parse(&format!("{domain}:{properties}")).ok();
-        let bean = name.and_then(|name| beans.get(&name));
-        return bean.map_or_else(|| json!({}), |bean| value_at_path(bean.description(), rest));
+    // Domains are at depth 1, and MBeans at depth 2. Like Jolokia's agent, replace a subtree beyond the maximum depth
+    // with the number 1, except when listing all domains.
+    match path {
+        [] => list_domains(beans, depth, options),
+        [_] if depth <= 1 => json!(1),
+        [domain] => {
+            let mut tree = Map::new();
+            for bean in beans.all().filter(|bean| bean.name.domain() == domain) {
+                let description = if depth <= 2 { json!(1) } else { bean.description() };
+                tree.insert(bean.name.properties(options.canonical), description);
+            }
+            Value::Object(tree)
+        }
+        [_, _, ..] if depth <= 2 => json!(1),
+        [domain, properties, rest @ ..] => {
+            let name = ObjectName::parse(&format!("{domain}:{properties}")).ok();
+            let bean = name.and_then(|name| beans.get(&name));
+            bean.map_or_else(|| json!({}), |bean| value_at_path(bean.description(), rest))
+        }
     }
+}
 
+/// The tree of all domains and their MBeans. As in Jolokia's agent, the string "1" replaces a subtree beyond `depth`.
+fn list_domains(beans: &Beans<'_>, depth: usize, options: Options) -> Value {
     let mut tree = Map::new();
     for bean in beans.all() {
-        let domain = bean.name.domain();
-        let properties = bean.name.properties(options.canonical);
-        match path.first() {
-            // Like Jolokia's agent, replace a subtree beyond the maximum depth with the number 1 when listing one
-            // domain, but with the string "1" when listing all domains.
-            Some(requested_domain) if requested_domain == domain => {
-                tree.insert(properties, if depth <= 2 { json!(1) } else { bean.description() });
-            }
-            Some(_) => {}
-            None if depth == 1 => {
-                tree.insert(domain.to_owned(), "1".into());
-            }
-            None => {
-                let inner = if depth == 2 { "1".into() } else { bean.description() };
-                let domain_entry = tree.entry(domain.to_owned()).or_insert_with(|| json!({}));
-                domain_entry.as_object_mut().map(|domain| domain.insert(properties, inner));
-            }
+        let domain = bean.name.domain().to_owned();
+        if depth == 1 {
+            tree.insert(domain, "1".into());
+            continue;
+        }
+
+        let description = if depth == 2 { "1".into() } else { bean.description() };
+        if let Value::Object(domain_tree) = tree.entry(domain).or_insert_with(|| json!({})) {
+            domain_tree.insert(bean.name.properties(options.canonical), description);
         }
     }
 

@@ -135,7 +135,7 @@ fn glob_matches(pattern: &str, text: &str) -> bool {
     let text = text.chars().collect::<Vec<_>>();
     let mut pattern_pos = 0;
     let mut text_pos = 0;
-    // Backtracking point: where to resume if the last `*` has to match one more character.
+    // The pattern position after the last `*`, and the text position up to which that `*` matches so far.
     let mut backtrack = None;
 
     while text_pos < text.len() {
@@ -150,10 +150,11 @@ fn glob_matches(pattern: &str, text: &str) -> bool {
                 pattern_pos += 1;
                 text_pos += 1;
             }
-            (_, Some((after, from))) => {
-                backtrack = Some((after, from + 1));
-                pattern_pos = after;
-                text_pos = from + 1;
+            // A mismatch: let the last `*` match one more character, and resume after it.
+            (_, Some((after_star, star_end))) => {
+                pattern_pos = after_star;
+                text_pos = star_end + 1;
+                backtrack = Some((pattern_pos, text_pos));
             }
             (_, None) => return false,
         }

@@ -173,23 +173,7 @@ impl MetricsRules {
             beans.push(self.evaluate_bean(series, &extra_labels, &mut cache));
         }
 
-        let mut families: BTreeMap<&str, Vec<SampleLine<'_>>> = BTreeMap::new();
-        for EvaluatedBean { series, key, text_length, attributes, results } in &beans {
-            for ((attribute, value), result) in attributes.iter().zip(results) {
-                let Some(sample) = &result.sample else { continue };
-                let value = match (sample.value, value) {
-                    (Some(value), _) => value * sample.factor,
-                    (None, AttributeValue::Float(value)) => *value * sample.factor,
-                    (None, AttributeValue::Integer(value)) => *value as f64 * sample.factor,
-                    (None, AttributeValue::Text(_)) => continue,
-                };
-                let bean = Bean::new(series, &key[..*text_length], &extra_labels);
-                let line =
-                    SampleLine { bean, attribute, doc: series.definition.doc, sample, value };
-                families.entry(&sample.name).or_default().push(line);
-            }
-        }
-
+        let mut families = group_by_family(&beans, &extra_labels);
         for (series, text, extra, sample) in &extras {
             let Some(value) = sample.value.or(extra.number) else { continue };
             let bean = Bean::new(series, text, &extra_labels);
@@ -309,6 +293,32 @@ impl MetricsRules {
         }
         CachedResult { value: reads_value.then(|| text.into()), sample: None }
     }
+}
+
+/// The lines of the attributes that have a sample with a numeric value, by the name of their metric family.
+fn group_by_family<'a>(
+    beans: &'a [EvaluatedBean<'_>],
+    extra_labels: &'a ExtraLabels,
+) -> BTreeMap<&'a str, Vec<SampleLine<'a>>> {
+    let mut families: BTreeMap<&str, Vec<SampleLine<'_>>> = BTreeMap::new();
+    for EvaluatedBean { series, key, text_length, attributes, results } in beans {
+        for ((attribute, attribute_value), result) in attributes.iter().zip(results) {
+            let Some(sample) = &result.sample else { continue };
+            let unscaled = match (sample.value, attribute_value) {
+                (Some(rule_value), _) => rule_value,
+                (None, AttributeValue::Float(value)) => *value,
+                (None, AttributeValue::Integer(value)) => *value as f64,
+                (None, AttributeValue::Text(_)) => continue,
+            };
+
+            let bean = Bean::new(series, &key[..*text_length], extra_labels);
+            let value = unscaled * sample.factor;
+            let line = SampleLine { bean, attribute, doc: series.definition.doc, sample, value };
+            families.entry(&sample.name).or_default().push(line);
+        }
+    }
+
+    families
 }
 
 impl Bean<'_> {

@@ -157,31 +157,36 @@ pub(crate) fn write_labels<'a>(
     let start = out.len();
     for (name, value) in pairs {
         out.push(if out.len() == start { '{' } else { ',' });
-        match name.contains('-') {
-            true => out.push_str(&name.replace('-', "_")),
-            false => out.push_str(name),
+        if name.contains('-') {
+            out.push_str(&name.replace('-', "_"));
+        } else {
+            out.push_str(name);
         }
+
         out.push_str("=\"");
-
-        if !value.contains(['\\', '"', '\n']) {
-            out.push_str(value);
-            out.push('"');
-            continue;
-        }
-
-        for char in value.chars() {
-            match char {
-                '\\' => out.push_str("\\\\"),
-                '"' => out.push_str("\\\""),
-                '\n' => out.push_str("\\n"),
-                other => out.push(other),
-            }
-        }
+        write_label_value(out, value);
         out.push('"');
     }
 
     if start < out.len() {
         out.push('}');
+    }
+}
+
+/// Appends `value`, with backslashes, quotes and line breaks escaped.
+fn write_label_value(out: &mut String, value: &str) {
+    if !value.contains(['\\', '"', '\n']) {
+        out.push_str(value);
+        return;
+    }
+
+    for char in value.chars() {
+        match char {
+            '\\' => out.push_str("\\\\"),
+            '"' => out.push_str("\\\""),
+            '\n' => out.push_str("\\n"),
+            other => out.push(other),
+        }
     }
 }
 

@@ -29,14 +29,17 @@ fn main() -> ExitCode {
     }
 
     ottla_cli::apply_java_trust_store();
+
+    // Under the name of a Kafka tool, such as `kafka-topics.sh`, the binary acts as that tool.
     let mut arguments = std::env::args_os();
     match arguments.next().as_deref().map_or(Ok(None), Tool::from_program_name) {
         Ok(Some(tool)) => {
             let run = tool.run(arguments.collect(), &storage::LocalStorageFormatter);
-            return ExitCode::from(block_on(None, run).unwrap_or_else(|failure| {
+            let code = block_on(None, run).unwrap_or_else(|failure| {
                 write_stderr(&format!("error: {failure}\n"));
                 failure.exit.code()
-            }));
+            });
+            return ExitCode::from(code);
         }
         Ok(None) => {}
         Err(missing) => {
@@ -44,9 +47,11 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     }
+
     let cli = Cli::from_arguments(std::env::args_os()).unwrap_or_else(|error| error.exit());
     cli.warn_about_unused_options();
     let terminal = cli.terminal();
+
     let result = match cli.binary_command() {
         None => block_on(None, ottla_cli::run(cli, storage::check_startup)),
         Some(local) => run(local, terminal),

@@ -219,26 +219,39 @@ async fn start_node(
     let mut retries = StartRetries::new(marker.clone());
     loop {
         match try_start(options.clone(), signals).await? {
-            None => return Ok(None),
-            Some(Ok(node)) => {
+            StartAttempt::Aborted => return Ok(None),
+            StartAttempt::Started(node) => {
                 // The previous process may have been killed during its shutdown.
                 marker.remove();
-                return Ok(Some(node));
+                return Ok(Some(*node));
             }
-            Some(Err(error)) if retries.should_retry(&error) => {}
-            Some(Err(error)) => return Err(node_failure(&error, &options.loaded.config, ports)),
+            StartAttempt::Failed(error) if retries.should_retry(&error) => {}
+            StartAttempt::Failed(error) => {
+                return Err(node_failure(&error, &options.loaded.config, ports));
+            }
         }
-        if tokio::time::timeout(RETRY_BACKOFF, signals.wait_for_first_signal()).await.is_ok() {
+
+        // Back off before the next attempt. No node is running, so one signal is enough to stop.
+        let is_signaled =
+            tokio::time::timeout(RETRY_BACKOFF, signals.wait_for_first_signal()).await.is_ok();
+        if is_signaled {
             return Ok(None);
         }
     }
 }
 
-/// Makes one attempt to start; `None` if a second signal aborted it.
+enum StartAttempt {
+    Started(Box<Node>),
+    Failed(StartError),
+    /// A second signal arrived.
+    Aborted,
+}
+
+/// Makes one attempt to start. Returns an error only if the startup task panicked or was cancelled.
 async fn try_start(
     options: StartOptions,
     signals: &mut ShutdownSignals,
-) -> Result<Option<Result<Node, StartError>>, Failure> {
+) -> Result<StartAttempt, Failure> {
     // Start in a separate task: log recovery blocks without yielding, and signals must be handled meanwhile.
     let mut starting = tokio::spawn(Node::start(options));
     let started = tokio::select! {
@@ -251,7 +264,7 @@ async fn try_start(
                 started = &mut starting => started,
                 () = signals.wait_for_second_signal() => {
                     tracing::warn!("stopped during startup; the next startup will recover the logs");
-                    return Ok(None);
+                    return Ok(StartAttempt::Aborted);
                 }
             };
             signals.set_pending();
@@ -260,7 +273,8 @@ async fn try_start(
     };
 
     match started {
-        Ok(started) => Ok(Some(started)),
+        Ok(Ok(node)) => Ok(StartAttempt::Started(Box::new(node))),
+        Ok(Err(error)) => Ok(StartAttempt::Failed(error)),
         Err(join_error) => Err(Failure::new(Exit::Failed, format!("startup failed: {join_error}"))),
     }
 }

@@ -24,23 +24,7 @@ pub(crate) async fn recover(args: &QuorumRecoverArgs, terminal: Terminal) -> Res
 
     // A running controller is reported first, because it may make an unusable copy irrelevant.
     let running = probe(&loaded, &node, plan.as_ref().ok(), terminal).await?;
-    if let Some(report) = running.iter().max_by_key(|report| report.leader) {
-        let (state, hint) = match report.leader {
-            Some(_) => (
-                "has a leader",
-                "A quorum with a leader needs no recovery; see \"Recover one node\" in docs/operate/quorum.md.",
-            ),
-            None => (
-                "may have newer metadata",
-                "Stop all nodes, then compare their metadata with --dry-run.",
-            ),
-        };
-        let text = format!("the controller at {} is running and {state}", report.address);
-        if !dry_run {
-            return Err(Failure::new(Exit::Conflict, text).with_hint(hint));
-        }
-        terminal.warn(text);
-    }
+    reject_running_controller(&running, *dry_run, terminal)?;
 
     let plan = plan.map_err(to_failure)?;
     let election =
@@ -76,6 +60,33 @@ pub(crate) async fn recover(args: &QuorumRecoverArgs, terminal: Terminal) -> Res
     Ok(Exit::Ok)
 }
 
+/// Fails if a controller is running. A dry run only warns.
+fn reject_running_controller(
+    running: &[ControllerReport],
+    dry_run: bool,
+    terminal: Terminal,
+) -> Result<(), Failure> {
+    // Prefer a controller that knows a leader.
+    let Some(report) = running.iter().max_by_key(|report| report.leader) else { return Ok(()) };
+
+    let (state, hint) = match report.leader {
+        Some(_) => (
+            "has a leader",
+            "A quorum with a leader needs no recovery; see \"Recover one node\" in docs/operate/quorum.md.",
+        ),
+        None => (
+            "may have newer metadata",
+            "Stop all nodes, then compare their metadata with --dry-run.",
+        ),
+    };
+    let text = format!("the controller at {} is running and {state}", report.address);
+    if !dry_run {
+        return Err(Failure::new(Exit::Conflict, text).with_hint(hint));
+    }
+    terminal.warn(text);
+    Ok(())
+}
+
 pub(crate) async fn rejoin(args: &QuorumRepairArgs, terminal: Terminal) -> Result<Exit, Failure> {
     let loaded = read_settings(Some(&args.config.config), &args.config.overrides, false)?;
     if loaded.config.roles.controller {
@@ -96,8 +107,8 @@ pub(crate) async fn rejoin(args: &QuorumRepairArgs, terminal: Terminal) -> Resul
             "If this node's metadata is corrupt, follow \"Recover one node\" in docs/operate/quorum.md instead.",
         ),
         _ => to_failure(error),
-    });
-    if !needs_rejoin? {
+    })?;
+    if !needs_rejoin {
         report.outcome = Outcome::Unchanged;
     } else if !args.dry_run {
         terminal.confirm(args.yes, "Move this node's metadata to a backup directory, so that it can join the recovered quorum?")?;
@@ -213,14 +224,16 @@ impl RecoveryReport {
         let copies: Vec<_> =
             std::iter::once(&plan.newest).chain(&plan.others).map(CopyRow::new).collect();
 
-        let copy = &plan.newest.copy;
+        // The other nodes that the newest copy knows of, but whose own copy was not given.
+        let newest = &plan.newest.copy;
         let voters =
-            copy.contents.control.voters.iter().flat_map(|it| it.keys()).map(|key| key.node);
+            newest.contents.control.voters.iter().flat_map(|it| it.keys()).map(|key| key.node);
         let registered =
-            copy.image.brokers().keys().chain(copy.image.controllers().keys()).copied();
-        let mut nodes: std::collections::BTreeSet<_> =
+            newest.image.brokers().keys().chain(newest.image.controllers().keys()).copied();
+        let mut not_compared: std::collections::BTreeSet<_> =
             registered.chain(voters).map(|id| id.0).collect();
-        nodes.retain(|id| *id != config.node_id.0 && copies.iter().all(|copy| copy.node != *id));
+        not_compared
+            .retain(|id| *id != config.node_id.0 && copies.iter().all(|copy| copy.node != *id));
 
         let skipped = plan.skipped.iter().map(|(part, cause)| match cause {
             Some(cause) => format!("{part}: {}", format_with_causes(cause)),
@@ -231,7 +244,7 @@ impl RecoveryReport {
             outcome: Outcome::DryRun,
             copies,
             skipped: skipped.collect(),
-            not_compared: nodes.into_iter().collect(),
+            not_compared: not_compared.into_iter().collect(),
             consequences: if plan.is_done {
                 Vec::new()
             } else {

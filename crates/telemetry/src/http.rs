@@ -165,40 +165,9 @@ impl HttpServer {
     ) -> Self {
         let BoundHttpPort { listener, tls, credentials, rules } = bound;
         let address = listener.address();
-        let mut routes = Router::new()
-            .route("/metrics", metrics_route(rules))
-            .route("/metrics/raw", metrics_route(Some(MetricsRules::default())))
-            .route("/jolokia", get(jolokia_version).post(jolokia_post))
-            .route("/jolokia/", get(jolokia_version).post(jolokia_post))
-            .route("/jolokia/{*path}", get(jolokia_get).post(jolokia_post))
-            .route("/scrub", json_route(scrub_results))
-            .route("/clients", json_route(clients))
-            .route("/quotas", json_route(quota_usage))
-            .route("/groups/history", json_route(group_history));
+        let is_loopback = address.ip().is_loopback();
+        let routes = build_routes(telemetry, rules, credentials, console, is_loopback);
 
-        let credentials = credentials.map(Arc::new);
-        if let Some(credentials) = credentials.clone() {
-            routes =
-                routes.route_layer(middleware::from_fn_with_state(credentials, auth::authenticate));
-        } else if address.ip().is_loopback() {
-            routes = routes.route_layer(middleware::from_fn_with_state(
-                allowed_hosts(telemetry),
-                host::check_host,
-            ));
-        }
-
-        if let Some(console) = console {
-            routes = routes.merge(auth::protect_console(console, credentials).with_state(()));
-        }
-
-        // Health probes cannot authenticate, so these routes are public and must not reveal topic names or paths.
-        let routes = routes
-            .route("/startupz", get(startup_probe))
-            .route("/livez", get(liveness_probe))
-            .route("/readyz", get(readiness_probe))
-            .route("/healthz", get(health_probe))
-            .route("/readyz/in-sync", get(in_sync_probe))
-            .with_state(telemetry.clone());
         let (stop, mut stopped) = watch::channel(false);
         let task = tokio::spawn(ottla_sys::essential::task("HTTP listener", async move {
             let stopping = async move {
@@ -229,6 +198,51 @@ impl HttpServer {
             abort.abort();
         }
     }
+}
+
+/// The routes of the HTTP listener, each with its authentication.
+fn build_routes(
+    telemetry: &Arc<Telemetry>,
+    rules: Option<MetricsRules>,
+    credentials: Option<HttpCredentials>,
+    console: Option<ConsoleMount>,
+    is_loopback: bool,
+) -> Router {
+    let mut routes = Router::new()
+        .route("/metrics", metrics_route(rules))
+        .route("/metrics/raw", metrics_route(Some(MetricsRules::default())))
+        .route("/jolokia", get(jolokia_version).post(jolokia_post))
+        .route("/jolokia/", get(jolokia_version).post(jolokia_post))
+        .route("/jolokia/{*path}", get(jolokia_get).post(jolokia_post))
+        .route("/scrub", json_route(scrub_results))
+        .route("/clients", json_route(clients))
+        .route("/quotas", json_route(quota_usage))
+        .route("/groups/history", json_route(group_history));
+
+    // A layer protects only the routes that were added before it.
+    let credentials = credentials.map(Arc::new);
+    if let Some(credentials) = credentials.clone() {
+        routes =
+            routes.route_layer(middleware::from_fn_with_state(credentials, auth::authenticate));
+    } else if is_loopback {
+        routes = routes.route_layer(middleware::from_fn_with_state(
+            allowed_hosts(telemetry),
+            host::check_host,
+        ));
+    }
+
+    if let Some(console) = console {
+        routes = routes.merge(auth::protect_console(console, credentials).with_state(()));
+    }
+
+    // Health probes cannot authenticate, so these routes are public and must not reveal topic names or paths.
+    routes
+        .route("/startupz", get(startup_probe))
+        .route("/livez", get(liveness_probe))
+        .route("/readyz", get(readiness_probe))
+        .route("/healthz", get(health_probe))
+        .route("/readyz/in-sync", get(in_sync_probe))
+        .with_state(telemetry.clone())
 }
 
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);

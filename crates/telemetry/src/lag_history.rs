@@ -133,13 +133,15 @@ impl Snapshot {
 
         // A group with members also gets an entry, without an offset, for the other partitions of its topics.
         for (group, members) in telemetry.coordinators.groups.member_counts() {
-            if members > 0
-                && let Some(offsets) = snapshot.committed.get_mut(&group)
-            {
-                for topic in BTreeSet::from_iter(offsets.keys().map(|(topic, _)| topic.clone())) {
-                    for index in image.topic(&topic).iter().flat_map(|it| it.partitions.keys()) {
-                        offsets.entry((topic.clone(), *index)).or_insert(None);
-                    }
+            if members == 0 {
+                continue;
+            }
+            let Some(offsets) = snapshot.committed.get_mut(&group) else { continue };
+
+            let topics = BTreeSet::from_iter(offsets.keys().map(|(topic, _)| topic.clone()));
+            for topic in topics {
+                for index in image.topic(&topic).iter().flat_map(|it| it.partitions.keys()) {
+                    offsets.entry((topic.clone(), *index)).or_insert(None);
                 }
             }
         }

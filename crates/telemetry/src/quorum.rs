@@ -41,21 +41,21 @@ fn register_raft_state(telemetry: &Arc<Telemetry>) {
         vote.and_then(|vote| vote.directory).unwrap_or_default().to_string()
     });
 
-    let metrics: [(_, f64, StatusMetric); 10] = [
-        (&names::RAFT_VOTE, -1.0, |it| node_id_value(it.quorum.vote.map(|key| key.node))),
-        (&names::RAFT_LEADER, -1.0, |it| node_id_value(it.leader)),
-        (&names::RAFT_EPOCH, 0.0, |it| f64::from(it.epoch.to_wire())),
-        (&names::RAFT_HIGH_WATERMARK, 0.0, |it| u64_to_f64(it.high_watermark.0)),
-        (&names::RAFT_LOG_END_OFFSET, 0.0, |it| u64_to_f64(it.quorum.log_end.0)),
-        (&names::RAFT_LOG_END_EPOCH, -1.0, |it| {
+    let metrics: [(_, StatusMetric); 10] = [
+        (&names::RAFT_VOTE, |it| node_id_value(it.quorum.vote.map(|key| key.node))),
+        (&names::RAFT_LEADER, |it| node_id_value(it.leader)),
+        (&names::RAFT_EPOCH, |it| f64::from(it.epoch.to_wire())),
+        (&names::RAFT_HIGH_WATERMARK, |it| u64_to_f64(it.high_watermark.0)),
+        (&names::RAFT_LOG_END_OFFSET, |it| u64_to_f64(it.quorum.log_end.0)),
+        (&names::RAFT_LOG_END_EPOCH, |it| {
             f64::from(LeaderEpoch::option_to_wire(it.quorum.log_end_epoch))
         }),
-        (&names::RAFT_VOTERS, 0.0, |it| usize_to_f64(it.quorum.voters)),
-        (&names::RAFT_OBSERVERS, 0.0, |it| usize_to_f64(it.quorum.observers)),
-        (&names::RAFT_VOTER_CHANGE, 0.0, |it| bool_to_f64(it.changing_voters)),
-        (&names::CURRENT_CONTROLLER, -1.0, |it| node_id_value(it.leader)),
+        (&names::RAFT_VOTERS, |it| usize_to_f64(it.quorum.voters)),
+        (&names::RAFT_OBSERVERS, |it| usize_to_f64(it.quorum.observers)),
+        (&names::RAFT_VOTER_CHANGE, |it| bool_to_f64(it.changing_voters)),
+        (&names::CURRENT_CONTROLLER, |it| node_id_value(it.leader)),
     ];
-    for (definition, _unknown, metric) in metrics {
+    for (definition, metric) in metrics {
         register_gauge(telemetry, definition, &[], move |s| metric(&s.quorum.status()));
     }
 }

@@ -15,18 +15,22 @@ pub(crate) fn register(telemetry: &Arc<Telemetry>) {
     });
     for path in telemetry.replicas.directories.paths() {
         let labels = label::Directory { path }.pairs();
+
         let owned_path = path.to_owned();
         register_gauge(telemetry, &names::LOG_DIRECTORY_OFFLINE, &labels, move |s| {
             bool_to_f64(s.replicas.directories.is_path_offline(&owned_path))
         });
+
         let owned_path = path.to_owned();
         register_gauge(telemetry, &names::LOG_DIRECTORY_CORDONED, &labels, move |s| {
             bool_to_f64(s.replicas.directories.is_path_cordoned(&owned_path))
         });
+
         let owned_path = path.to_owned();
         register_gauge(telemetry, &names::DIRECTORY_REJECTED, &labels, move |s| {
             u64_to_f64(s.replicas.directories.rejected_appends(&owned_path))
         });
+
         let owned_path = path.to_owned();
         register_gauge(telemetry, &names::DIRECTORY_SATURATED, &labels, move |s| {
             bool_to_f64(s.replicas.directories.is_path_saturated(&owned_path))

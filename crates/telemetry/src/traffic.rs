@@ -70,7 +70,7 @@ pub fn sample_traffic(telemetry: &Arc<Telemetry>) -> JoinHandle<()> {
             .map(|definition| registry.meter(definition, &[]));
         let mut produce = IntervalReader::default();
         let mut fetch = IntervalReader::default();
-        let mut counts = [0_u64; 3];
+        let mut last_counts = [0_u64; 3];
         let mut counted_at = clock.now();
 
         loop {
@@ -80,11 +80,14 @@ pub fn sample_traffic(telemetry: &Arc<Telemetry>) -> JoinHandle<()> {
 
             let now = clock.now();
             let wall_ms = clock.wall().as_millis();
-            let seconds = now.since(std::mem::replace(&mut counted_at, now)).as_secs_f64();
+            let seconds = now.since(counted_at).as_secs_f64().max(0.001);
+            counted_at = now;
+
             let mut rates = [0.0; 3];
-            for ((rate, count), meter) in rates.iter_mut().zip(&mut counts).zip(&meters) {
-                let before = std::mem::replace(count, meter.count());
-                *rate = u64_to_f64(count.saturating_sub(before)) / seconds.max(0.001);
+            for ((rate, last_count), meter) in rates.iter_mut().zip(&mut last_counts).zip(&meters) {
+                let count = meter.count();
+                *rate = u64_to_f64(count.saturating_sub(*last_count)) / seconds;
+                *last_count = count;
             }
 
             let [produced, fetched] =

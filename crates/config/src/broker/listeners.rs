@@ -131,22 +131,21 @@ fn read_protocol_map(
         }
     }
 
-    let is_secure = |name: &str| {
-        let protocol = SecurityProtocol::parse(name);
-        protocol.is_some_and(|protocol| protocol != SecurityProtocol::Plaintext)
-    };
-    let has_secure_listener =
-        entries.iter().any(|entry| entry.split(':').next().is_some_and(is_secure));
-    if !r.is_set(name)
-        && !has_secure_listener
-        && !controller_names.iter().any(|name| is_secure(name))
-    {
-        for name in controller_names {
-            map.entry(name.clone()).or_insert(SecurityProtocol::Plaintext);
+    let listener_names = entries.iter().filter_map(|entry| entry.split(':').next());
+    let mut all_names = listener_names.chain(controller_names.iter().map(String::as_str));
+    if !r.is_set(name) && !all_names.any(is_secure_protocol) {
+        for controller in controller_names {
+            map.entry(controller.clone()).or_insert(SecurityProtocol::Plaintext);
         }
     }
 
     map
+}
+
+/// Whether a listener is named after a protocol with TLS or SASL.
+fn is_secure_protocol(listener_name: &str) -> bool {
+    SecurityProtocol::parse(listener_name)
+        .is_some_and(|protocol| protocol != SecurityProtocol::Plaintext)
 }
 
 fn parse_listeners(

@@ -119,14 +119,17 @@ impl ShareConfig {
     ) -> ShareGroupConfig {
         let has_dead_letters =
             group_override(DEAD_LETTER_TOPIC).is_some_and(|name| !name.trim().is_empty());
-        let group_override = |key: &str| group_override(&format!("share.{key}")).map(str::trim);
+        let share_override = |key: &str| group_override(&format!("share.{key}")).map(str::trim);
 
+        // An override is clamped to the broker's bounds.
         let mut numbers = [0; BOUNDED_KEYS.len()];
-        for ((number, key), [value, min, max]) in
+        for ((number, key), [default, min, max]) in
             numbers.iter_mut().zip(BOUNDED_KEYS).zip(self.bounded)
         {
-            let configured = group_override(key).and_then(|text| text.parse().ok());
-            *number = configured.map_or(value, |configured: u64| configured.min(max).max(min));
+            *number = match share_override(key).and_then(|text| text.parse::<u64>().ok()) {
+                Some(configured) => configured.min(max).max(min),
+                None => default,
+            };
         }
 
         let [session, heartbeat, assignment, lock, deliveries, in_flight] = numbers;
@@ -137,11 +140,11 @@ impl ShareConfig {
             lock: Duration::from_millis(lock),
             deliveries_max: u16::try_from(deliveries).unwrap_or(u16::MAX),
             in_flight_max: u32::try_from(in_flight).unwrap_or(u32::MAX),
-            renews: group_override("renew.acknowledge.enable")
+            renews: share_override("renew.acknowledge.enable")
                 .is_none_or(|text| text.eq_ignore_ascii_case("true")),
-            read_committed: group_override("isolation.level") == Some("read_committed"),
+            read_committed: share_override("isolation.level") == Some("read_committed"),
             has_dead_letters,
-            start: group_override("auto.offset.reset")
+            start: share_override("auto.offset.reset")
                 .and_then(ShareAutoOffsetReset::parse)
                 .unwrap_or(ShareAutoOffsetReset::Latest),
         }

@@ -23,17 +23,14 @@ impl Loader {
 
             let base = table::listener_base(name).unwrap_or(name);
             match table::broker_keys().find(|key| key.name == base) {
-                // Whether these keys have an effect depends on the listeners; `warn_about_suspicious_settings` checks
-                // them.
+                // Only the mechanism prefix is checked here. Whether these keys take effect depends on the listeners,
+                // which `warn_about_suspicious_settings` checks.
                 Some(key) if key.is_tls_or_sasl_only() => {
-                    let reason = security_checks::unknown_mechanism_prefix(name);
-                    let name = name.to_owned();
-                    let origin = setting.origin.clone();
-                    self.notices.extend(reason.map(|reason| Notice::Inert {
-                        name,
-                        origin,
-                        reason,
-                    }));
+                    if let Some(reason) = security_checks::unknown_mechanism_prefix(name) {
+                        let name = name.to_owned();
+                        let origin = setting.origin.clone();
+                        self.notices.push(Notice::Inert { name, origin, reason });
+                    }
                 }
                 // Apart from the TLS and SASL keys above and the principal builder, critical keys apply to the whole
                 // node. With a listener prefix, they are unknown keys.

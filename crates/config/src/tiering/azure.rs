@@ -48,7 +48,9 @@ pub(super) fn read(r: &Reader<'_>, keys: &mut PluginKeys<'_>, container: String)
     }
 
     let AccountSettings { account, mut endpoint, key, token } = settings;
-    if account.is_none() && (endpoint.is_none() || key.is_some()) {
+    // The account name is part of the default endpoint, and of a signature made with the key.
+    let needs_account = endpoint.is_none() || key.is_some();
+    if needs_account && account.is_none() {
         keys.violate(
             "storage.azure.account.name",
             "must be set, or be the AccountName of the connection string",
@@ -58,7 +60,9 @@ pub(super) fn read(r: &Reader<'_>, keys: &mut PluginKeys<'_>, container: String)
     if endpoint.as_ref().is_some_and(|url| url.contains(['@', '?'])) {
         keys.violate(CONNECTION_STRING, "must not have credentials in its BlobEndpoint");
     }
-    // The portal shows a container's URL. An emulator's URL ends in the account instead.
+
+    // Remove the container from a URL as the portal shows it. An emulator's URL ends in the account instead, which must
+    // stay even if it has the container's name.
     if account.as_ref() != Some(&container) {
         let suffix = format!("/{container}");
         endpoint =

@@ -123,9 +123,7 @@ pub(super) fn read(r: &Reader<'_>, keys: &mut PluginKeys<'_>) -> (BucketConfig, 
         }
     };
 
-    let mut directories = prefix.split('/').rev().skip(1);
-    if directories.any(|name| ["", ".", ".."].contains(&name)) || prefix.contains(char::is_control)
-    {
+    if !is_valid_key_prefix(&prefix) {
         let text = format!(
             "{origin}: the key prefix must not start with /, or contain //, . or .. as a directory"
         );
@@ -133,6 +131,14 @@ pub(super) fn read(r: &Reader<'_>, keys: &mut PluginKeys<'_>) -> (BucketConfig, 
     }
 
     (bucket, prefix)
+}
+
+fn is_valid_key_prefix(prefix: &str) -> bool {
+    // The text after the last slash is not a directory, but the start of a name.
+    let mut directories = prefix.split('/').rev().skip(1);
+    let has_invalid_directory = directories.any(|name| ["", ".", ".."].contains(&name));
+
+    !has_invalid_directory && !prefix.contains(char::is_control)
 }
 
 fn parse_url(r: &Reader<'_>, keys: &mut PluginKeys<'_>, url: &str) -> (BucketConfig, String) {

@@ -149,6 +149,7 @@ fn validate_limits(texts: &RawConfigs, unit: &str) -> Result<(), ConfigError> {
         Err(ConfigError::invalid_value(name, &value.to_string(), reason))
     };
 
+    // A retention of -1 is unlimited.
     if total >= 0 && local == -1 {
         return invalid(
             &local_key,

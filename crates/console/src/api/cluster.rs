@@ -140,9 +140,9 @@ pub(super) async fn reassignments(session: &Caller<'_>) -> ApiResult {
     moves.truncate(REASSIGNMENTS_MAX);
 
     let mut partitions = BTreeMap::<&str, Vec<_>>::new();
-    moves.iter().for_each(|it| {
-        partitions.entry(&it.partition.topic).or_default().push(it.partition.partition)
-    });
+    for it in &moves {
+        partitions.entry(&it.partition.topic).or_default().push(it.partition.partition);
+    }
     let brokers = admin.client().metadata(Some(&[]), false).await?.brokers;
     let (sizes, failure) = replica_sizes(admin.client(), &brokers, Some(partitions)).await;
 
@@ -152,6 +152,8 @@ pub(super) async fn reassignments(session: &Caller<'_>) -> ApiResult {
         let size =
             |id: &NodeId| sizes.get(&Str::from(topic))?.get(&(index.to_wire(), *id)).copied();
         let ids = |ids: &[NodeId]| Vec::from_iter(ids.iter().map(|id| id.0));
+
+        // Each new replica has to copy as much as the largest one holds.
         let largest = it.replicas.iter().filter_map(size).max().unwrap_or(0);
         json!({
             "topic": topic,

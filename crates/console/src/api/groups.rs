@@ -207,6 +207,7 @@ impl LagHistories {
         }
     }
 
+    /// Adds a sample to a watched group's history. Viewing a group starts or renews the watch.
     fn record(
         &mut self,
         id: &str,
@@ -223,13 +224,21 @@ impl LagHistories {
             };
             self.groups.entry(id.to_owned()).or_insert_with(new).viewed_at = now;
         }
+
         if let Some(history) = self.groups.get_mut(id) {
             history.positions = positions;
-            if history.samples.back().is_none_or(|last| last.0 + SAMPLE_INTERVAL_MS <= sample.0) {
+
+            let (at_ms, ..) = sample;
+            let is_due = history
+                .samples
+                .back()
+                .is_none_or(|(last_ms, ..)| last_ms + SAMPLE_INTERVAL_MS <= at_ms);
+            if is_due {
                 history.samples.push_back(sample);
             }
             history.samples.drain(..history.samples.len().saturating_sub(SAMPLES_MAX));
         }
+
         if self.groups.len() > WATCHED_GROUPS_MAX
             && let Some(oldest) =
                 self.groups.iter().min_by_key(|(_, it)| it.viewed_at).map(|(id, _)| id.clone())
@@ -327,16 +336,22 @@ pub(super) async fn of_topics(session: &Caller<'_>, request: TopicsRequest) -> A
 
     let mut rows = Vec::new();
     for (group, offsets) in results.iter().flatten() {
-        rows.extend(offsets.iter().map(|((topic, index), offset)| {
-            let end = offset_of(&ends, topic, *index);
-            json!({"group": group.id, "state": group.state, "topic": topic, "partition": index.0, "committed": offset.map(|it| it.0), "end": end})
-        }));
+        for ((topic, index), offset) in offsets {
+            rows.push(json!({
+                "group": group.id,
+                "state": group.state,
+                "topic": topic,
+                "partition": index.0,
+                "committed": offset.map(|it| it.0),
+                "end": offset_of(&ends, topic, *index),
+            }));
+        }
     }
 
-    let errors = Vec::from_iter(results.iter().find_map(|it| it.as_ref().err()).map(Failure::from));
-    Ok(
-        json!({"offsets": rows, "unchecked": total - results.iter().flatten().count(), "errors": errors}),
-    )
+    let checked = results.iter().filter(|result| result.is_ok()).count();
+    let first_error = results.iter().find_map(|result| result.as_ref().err());
+    let errors = Vec::from_iter(first_error.map(Failure::from));
+    Ok(json!({"offsets": rows, "unchecked": total - checked, "errors": errors}))
 }
 
 /// The committed offsets, and `None` for each assigned partition without one.

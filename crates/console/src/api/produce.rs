@@ -113,18 +113,22 @@ pub(super) async fn resend(
         return Err(ApiError::invalid(format!("{target} is an internal topic")));
     }
 
-    let (mut result, mut selected) = read_selection(console, session, selection).await?;
+    let (mut response, mut selected) = read_selection(console, session, selection).await?;
     let total = selected.len();
     if redrive {
-        let mut headers = selected.iter().flat_map(|it| &it.headers);
-        if headers.any(|(name, _)| name == SHARE_GROUP_ORIGIN)
-            && let Some(warnings) = result.get_mut("warnings").and_then(Value::as_array_mut)
+        let has_share_dead_letters = selected
+            .iter()
+            .flat_map(|record| &record.headers)
+            .any(|(name, _)| name == SHARE_GROUP_ORIGIN);
+        if has_share_dead_letters
+            && let Some(warnings) = response.get_mut("warnings").and_then(Value::as_array_mut)
         {
             warnings.push(json!("a share group's dead letters do not have the original headers"));
         }
 
         selected.retain_mut(|record| prepare_redrive(record, &target));
     }
+    let skipped = total - selected.len();
 
     let partitions = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX).max(1);
     for record in &mut selected {
@@ -135,19 +139,19 @@ pub(super) async fn resend(
         };
     }
 
-    let skipped = total - selected.len();
-    let results = send(session, &target, selected).await?;
-    let error = results.iter().find_map(|it| it.as_ref().err());
+    let deliveries = send(session, &target, selected).await?;
+    let sent = deliveries.iter().filter(|delivery| delivery.is_ok()).count();
+    let first_error = deliveries.iter().find_map(|delivery| delivery.as_ref().err());
 
-    if let Some(fields) = result.as_object_mut() {
-        fields.insert("sent".to_owned(), json!(results.iter().flatten().count()));
+    if let Some(fields) = response.as_object_mut() {
+        fields.insert("sent".to_owned(), json!(sent));
         fields.insert("skipped".to_owned(), json!(skipped));
-        fields.insert("error".to_owned(), json!(error));
-        if error.is_some() {
+        fields.insert("error".to_owned(), json!(first_error));
+        if first_error.is_some() {
             fields.insert("cursor".to_owned(), Value::Null);
         }
     }
-    Ok(result)
+    Ok(response)
 }
 
 /// Returns the state of the scan, and the records.
@@ -219,7 +223,7 @@ async fn send(
         match producer.send(topic, record).await {
             Ok(delivery) => deliveries.push(delivery),
             Err(error) => {
-                rejection = Some(Err(to_failure(&error, topic)));
+                rejection = Some(to_failure(&error, topic));
                 break;
             }
         }
@@ -237,7 +241,10 @@ async fn send(
         });
     }
 
-    results.extend(rejection);
+    // The record that was not queued comes after all those that were.
+    if let Some(failure) = rejection {
+        results.push(Err(failure));
+    }
     Ok(results)
 }
 

@@ -114,6 +114,22 @@ struct Ends {
     offsets: BTreeMap<u32, u64>,
 }
 
+impl Ends {
+    /// The first offset that no earlier round of a live tail has covered.
+    fn first_unseen(&self, index: PartitionIndex) -> u64 {
+        self.offsets.get(&index.0).copied().unwrap_or(0)
+    }
+
+    /// Keeps the position of a partition whose end offset is unknown, or gives it one.
+    fn skip_unavailable(&mut self, index: PartitionIndex, is_tail: bool) {
+        // A partition that a running tail has not seen is new, and so are all its records. Otherwise its records may be
+        // old, so a later tail skips them until it learns the real end offset.
+        let first_unseen = if is_tail { 0 } else { u64::MAX };
+        self.offsets.entry(index.0).or_insert(first_unseen);
+    }
+}
+
+/// Runs one step of a scan. The response's `cursor` continues it; only the first step returns `ends`, for a live tail.
 pub(super) async fn scan(
     console: &Console,
     session: &Caller<'_>,
@@ -138,7 +154,7 @@ pub(super) async fn scan(
 
     let Cursor { topic_id, is_tail, direction, ranges } = cursor;
     let _permit = console.scans.acquire().await;
-    let before = count_offsets(&ranges);
+    let total = count_offsets(&ranges);
 
     let scan = Scan {
         client: &client,
@@ -158,13 +174,13 @@ pub(super) async fn scan(
     warnings.extend(page.warnings);
 
     let remaining = count_offsets(&page.ranges);
-    let cursor = (remaining > 0)
+    let next_cursor = (remaining > 0)
         .then(|| json!(Cursor { topic_id, is_tail, direction, ranges: page.ranges }).to_string());
     Ok(json!({
         "records": page.records,
-        "cursor": cursor,
+        "cursor": next_cursor,
         "ends": ends,
-        "scannedOffsets": before.saturating_sub(remaining),
+        "scannedOffsets": total.saturating_sub(remaining),
         "remainingOffsets": remaining,
         "fetchedBytes": page.fetched_bytes,
         "warnings": warnings,
@@ -258,50 +274,42 @@ async fn find_ranges(
     request: &ScanRequest,
     warnings: &mut Vec<String>,
 ) -> Result<(Cursor, Ends), ApiError> {
-    let (direction, spec) = match &request.from {
-        Start::Newest | Start::Since(_) => (Direction::Backward, OffsetSpec::Earliest),
-        Start::Time(millis) => (Direction::Forward, OffsetSpec::At(Timestamp((*millis).max(0)))),
-        _ => (Direction::Forward, OffsetSpec::Earliest),
-    };
-
     let topic_id = topic.id.to_string();
-    let is_tail = matches!(request.from, Start::Since(_));
-    let mut ends = match &request.from {
-        Start::Since(text) => parse_previous_ends(text, &topic_id)?,
-        _ => BTreeMap::new(),
-    };
-    let lowest = match &request.from {
-        Start::Offset(text) => parse_offset(text)?.0,
-        _ => 0,
-    };
+    let ScanOrigin { direction, start_spec, min_offset, tail_positions } =
+        ScanOrigin::parse(&request.from, &topic_id)?;
+    let is_tail = tail_positions.is_some();
 
     let topics = std::slice::from_ref(topic);
     let (starts, latest) = tokio::join!(
-        list_offsets(client, topics, spec, request.committed),
+        list_offsets(client, topics, start_spec, request.committed),
         list_offsets(client, topics, OffsetSpec::Latest, request.committed),
     );
 
+    let mut ends = Ends { topic_id: topic_id.clone(), offsets: tail_positions.unwrap_or_default() };
     let mut ranges = Vec::new();
     let mut unavailable = Vec::new();
     for index in topic.partitions.iter().map(|it| it.index) {
-        let error = [&starts, &latest]
+        let lookup_error = [&starts, &latest]
             .into_iter()
-            .find_map(|all| all.get(&topic.name)?.get(&index)?.as_ref().err());
-        let end = if error.is_none() { offset_of(&latest, &topic.name, index) } else { None };
-        let Some(end) = end else {
-            unavailable.extend(error.map(|error| (index, Failure::from(&**error))));
-            // When the partition returns, a tail must not take its old records for new ones.
-            ends.entry(index.0).or_insert(if is_tail { 0 } else { u64::MAX });
+            .find_map(|results| results.get(&topic.name)?.get(&index)?.as_ref().err());
+        if let Some(error) = lookup_error {
+            unavailable.push((index, Failure::from(&**error)));
+            ends.skip_unavailable(index, is_tail);
+            continue;
+        }
+        let Some(end) = offset_of(&latest, &topic.name, index) else {
+            ends.skip_unavailable(index, is_tail);
             continue;
         };
 
-        // An end offset decreases if the log is truncated. The tail then continues from there.
-        let previous_end = ends.insert(index.0, end).unwrap_or(0);
-        let requested_start = offset_of(&starts, &topic.name, index).unwrap_or(end).max(lowest);
-        let start = requested_start.max(previous_end);
+        let requested_start = offset_of(&starts, &topic.name, index).unwrap_or(end).max(min_offset);
+        let start = requested_start.max(ends.first_unseen(index));
         if start < end {
             ranges.push(Range::new(index, start, end));
         }
+
+        // An end offset decreases if the log is truncated. The tail then continues from there.
+        ends.offsets.insert(index.0, end);
     }
     warnings.extend(describe_unavailable(&unavailable, topic.partitions.len())?);
 
@@ -310,10 +318,44 @@ async fn find_ranges(
         let first = usize::from(u16::from_be_bytes(ottla_sys::random_bytes())) % ranges.len();
         ranges.rotate_left(first);
     }
-    Ok((
-        Cursor { topic_id: topic_id.clone(), is_tail, direction, ranges },
-        Ends { topic_id, offsets: ends },
-    ))
+
+    Ok((Cursor { topic_id, is_tail, direction, ranges }, ends))
+}
+
+/// What a request's [`Start`] means for a new scan.
+struct ScanOrigin {
+    direction: Direction,
+    /// Finds the lowest offset to scan in each partition.
+    start_spec: OffsetSpec,
+    /// No range starts below this offset.
+    min_offset: u64,
+    /// For a live tail, the end offsets of its previous round, by partition.
+    tail_positions: Option<BTreeMap<u32, u64>>,
+}
+
+impl ScanOrigin {
+    fn parse(start: &Start, topic_id: &str) -> Result<Self, ApiError> {
+        let oldest = Self {
+            direction: Direction::Forward,
+            start_spec: OffsetSpec::Earliest,
+            min_offset: 0,
+            tail_positions: None,
+        };
+
+        Ok(match start {
+            Start::Oldest | Start::Cursor(_) => oldest,
+            Start::Offset(text) => Self { min_offset: parse_offset(text)?.0, ..oldest },
+            Start::Time(millis) => {
+                Self { start_spec: OffsetSpec::At(Timestamp((*millis).max(0))), ..oldest }
+            }
+            Start::Newest => Self { direction: Direction::Backward, ..oldest },
+            Start::Since(text) => Self {
+                direction: Direction::Backward,
+                tail_positions: Some(parse_previous_ends(text, topic_id)?),
+                ..oldest
+            },
+        })
+    }
 }
 
 /// Removes the offsets after the end time, as far as they can be found. The scan checks each record's time anyway.

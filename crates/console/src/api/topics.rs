@@ -47,6 +47,7 @@ pub(super) async fn list(session: &Caller<'_>, request: ListRequest) -> ApiResul
     let row = |topic: &TopicMetadata| {
         let start = sum(&starts, topic);
         let end = sum(&ends, topic);
+        // If a broker did not report its sizes, the sum would be too low.
         let size =
             if failure.is_none() { sizes.get(&Str::from(topic.name.as_str())) } else { None };
         json!({

@@ -207,7 +207,7 @@ impl<'a> Decoder<'a> {
         Some((Payload::decoded("internal", json!(key).to_string()), value.unwrap_or_default()))
     }
 
-    /// `part` is the index in `formats`.
+    /// Decodes a key or a value; `part` is its index in `formats`. On an error, the payload keeps the raw bytes.
     async fn decode_payload(&mut self, bytes: Bytes, format: Format, part: usize) -> Payload {
         let failed =
             |error: String| Payload { error: Some(error), ..Payload::raw(Some(bytes.clone())) };
@@ -215,6 +215,7 @@ impl<'a> Decoder<'a> {
             (Format::Text, _) => Payload::decoded("text", bytes),
             (Format::Hex, _) => Payload::decoded("hex", bytes),
             (Format::Integer, [first, rest @ ..]) if [2, 4, 8].contains(&bytes.len()) => {
+                // Big-endian, with the sign in the first byte.
                 let number = rest.iter().fold(i64::from(first.cast_signed()), |number, byte| {
                     number << 8 | i64::from(*byte)
                 });

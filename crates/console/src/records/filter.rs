@@ -94,34 +94,41 @@ impl Expression {
             Self::Test(field, predicate) => (field, predicate),
         };
 
-        let in_payload = |payload: &Payload, path: &[Step]| match &payload.content {
-            Some(json) if !path.is_empty() => {
-                any_value(json, path, &|text| predicate.accepts(Some(text)))
-            }
-            content => path.is_empty() && predicate.accepts(content.as_deref()),
-        };
-        let mut headers = record.headers.iter();
-        let mut in_any_header = || {
-            headers.any(|(name, value)| {
-                predicate.accepts(Some(name)) || predicate.accepts(value.as_deref())
-            })
-        };
-
         match field {
-            Field::Key(path) => in_payload(&decoded.key, path),
-            Field::Value(path) => in_payload(&decoded.value, path),
-            Field::Header(None) => in_any_header(),
+            Field::Key(path) => predicate.accepts_payload(&decoded.key, path),
+            Field::Value(path) => predicate.accepts_payload(&decoded.value, path),
+            Field::Header(None) => predicate.accepts_any_header(record),
             Field::Header(Some(wanted)) => record.headers.iter().any(|(name, value)| {
                 name == wanted.as_bytes() && predicate.accepts(value.as_deref())
             }),
             Field::Anywhere => {
-                in_payload(&decoded.key, &[]) || in_payload(&decoded.value, &[]) || in_any_header()
+                predicate.accepts_payload(&decoded.key, &[])
+                    || predicate.accepts_payload(&decoded.value, &[])
+                    || predicate.accepts_any_header(record)
             }
         }
     }
 }
 
 impl Predicate {
+    /// Tests the whole payload if `path` is empty, and otherwise the JSON values at `path`.
+    fn accepts_payload(&self, payload: &Payload, path: &[Step]) -> bool {
+        if path.is_empty() {
+            return self.accepts(payload.content.as_deref());
+        }
+
+        let Some(json) = &payload.content else { return false };
+        any_value(json, path, &|text| self.accepts(Some(text)))
+    }
+
+    /// Tests the name and the value of each header.
+    fn accepts_any_header(&self, record: &ConsumedRecord) -> bool {
+        record
+            .headers
+            .iter()
+            .any(|(name, value)| self.accepts(Some(name)) || self.accepts(value.as_deref()))
+    }
+
     fn accepts(&self, candidate: Option<&[u8]>) -> bool {
         match (self, candidate) {
             (Self::Contains(text), _) => candidate.is_some_and(|it| is_match(text, it)),
@@ -244,6 +251,7 @@ impl Parser<'_> {
             ">" => Predicate::Compares(&[Ordering::Greater], literal),
             "<=" => Predicate::Compares(&[Ordering::Less, Ordering::Equal], literal),
             ">=" => Predicate::Compares(&[Ordering::Greater, Ordering::Equal], literal),
+            // `=`, `==`, and `!=`, which is negated below.
             _ => Predicate::Compares(&[Ordering::Equal], literal),
         };
 
@@ -251,6 +259,7 @@ impl Parser<'_> {
         Ok(if operator == "!=" { Expression::Not(Box::new(test)) } else { test })
     }
 
+    /// Consumes a field name and its operator. Returns `None`, and consumes nothing, if this is text to search for.
     fn field_and_operator(&mut self) -> Result<Option<(Field, &'static str)>, String> {
         let (name, after_name) = self.rest.split_at(field_name_len(self.rest));
         let after = after_name.trim_start();
@@ -266,6 +275,7 @@ impl Parser<'_> {
             "header" | "headers" => Field::Header(Some(
                 path.trim_start_matches(['.', '[', '"']).trim_end_matches([']', '"']).to_owned(),
             )),
+            // These cannot be filtered on, but `offset:5` and `offset=5` may be text to search for.
             "offset" | "partition" | "timestamp"
                 if ![":", "="].contains(&operator) || after_name.starts_with(" =") =>
             {

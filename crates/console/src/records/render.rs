@@ -39,10 +39,9 @@ impl Output {
         let line = match self {
             Self::Preview => {
                 let cells = Vec::from_iter(columns.iter().map(|it| it.cell(record, decoded)));
-                return Ok((
-                    render(record, decoded, batch, &cells, PREVIEW_BYTES, 0),
-                    4 * PREVIEW_BYTES,
-                ));
+                let headers_max = 0;
+                let preview = render(record, decoded, batch, &cells, PREVIEW_BYTES, headers_max);
+                return Ok((preview, 4 * PREVIEW_BYTES));
             }
             Self::Ndjson => {
                 export::check_size(record, [record.key.as_ref(), record.value.as_ref()])?;

@@ -118,7 +118,28 @@ enum Interruption {
     Failed(ClientError),
 }
 
+/// How a scan goes on after an [`Interruption`].
+enum Recovery {
+    /// Continue with the part of the range that the log still has.
+    Restrict { log_start: u64, log_end: u64, warning: String },
+    /// Continue without the rest of the range.
+    Skip { warning: String },
+    /// End this step. The next one tries the same offsets again.
+    Wait { reason: String },
+}
+
+/// How a read uses the fetched batches.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ReadMode {
+    /// Stop at a full page.
+    Forward,
+    /// Read to the end and keep the last page. If the first batch starts before the read, its records are used down to
+    /// `floor`, since they were fetched anyway.
+    Backward { floor: u64 },
+}
+
 impl Scan<'_> {
+    /// Reads from `ranges` until the page is complete, the time is up, or a partition must be waited for.
     pub(crate) async fn run(
         mut self,
         direction: Direction,
@@ -136,55 +157,68 @@ impl Scan<'_> {
                 Direction::Forward => self.read_forward(range, &mut page).await,
                 Direction::Backward => self.read_backward(range, &mut page).await,
             };
-            let interruption = match result {
-                Ok(chunk) => {
-                    merge.add(at, chunk);
-                    continue;
-                }
-                Err(interruption) => interruption,
-            };
-
-            if let Some((start, end)) = self.shortened_log(range, &interruption).await {
-                let cause = if range.start < start {
-                    "oldest records were deleted"
-                } else {
-                    "log was truncated"
-                };
-                page.warn(format!("partition {}: the {cause} during the scan", range.partition));
-                merge.restrict(at, start, end);
-                continue;
+            match result {
+                Ok(chunk) => merge.add(at, chunk),
+                Err(interruption) => match self.choose_recovery(range, interruption).await? {
+                    Recovery::Restrict { log_start, log_end, warning } => {
+                        page.warn(warning);
+                        merge.restrict(at, log_start, log_end);
+                    }
+                    Recovery::Skip { warning } => {
+                        page.warn(warning);
+                        merge.abandon(at);
+                    }
+                    Recovery::Wait { reason } => {
+                        page.waiting =
+                            Some(format!("waiting for partition {}: {reason}", range.partition));
+                    }
+                },
             }
-
-            let Range { partition, start, end, .. } = range;
-            let reason = match interruption {
-                Interruption::Empty => "its leader returns no records".to_owned(),
-                Interruption::Throttled => "a client quota throttles this scan".to_owned(),
-                Interruption::Failed(error)
-                    if error.code() == Some(ErrorCode::TopicAuthorizationFailed) =>
-                {
-                    return Err(error.into());
-                }
-                Interruption::Failed(error) if is_transient(&error) && !self.is_tail => {
-                    error.to_string()
-                }
-                Interruption::Failed(error) => {
-                    page.warn(format!(
-                        "skipped offsets {start} to {} of partition {partition}: {error}",
-                        end - 1
-                    ));
-                    merge.abandon(at);
-                    continue;
-                }
-            };
-            page.waiting = Some(format!("waiting for partition {partition}: {reason}"));
         }
 
         if let Some(error) = self.decoder.first_error() {
             page.warn(format!("some records were not decoded: {error}"));
         }
+
         (page.records, page.ranges) =
             if self.is_tail { merge.finish_unordered() } else { merge.finish() };
         Ok(page)
+    }
+
+    /// Decides how to go on after a read of `range` made no progress. Fails if the user may not read the topic.
+    async fn choose_recovery(
+        &self,
+        range: Range,
+        interruption: Interruption,
+    ) -> Result<Recovery, Failure> {
+        let Range { partition, start, end, .. } = range;
+
+        if let Some((log_start, log_end)) = self.shortened_log(range, &interruption).await {
+            let cause =
+                if start < log_start { "oldest records were deleted" } else { "log was truncated" };
+            let warning = format!("partition {partition}: the {cause} during the scan");
+            return Ok(Recovery::Restrict { log_start, log_end, warning });
+        }
+
+        let wait = |reason: &str| Ok(Recovery::Wait { reason: reason.to_owned() });
+        match interruption {
+            Interruption::Empty => wait("its leader returns no records"),
+            Interruption::Throttled => wait("a client quota throttles this scan"),
+            Interruption::Failed(error)
+                if error.code() == Some(ErrorCode::TopicAuthorizationFailed) =>
+            {
+                Err(error.into())
+            }
+            Interruption::Failed(error) if is_transient(&error) && !self.is_tail => {
+                Ok(Recovery::Wait { reason: error.to_string() })
+            }
+            Interruption::Failed(error) => {
+                let last = end - 1;
+                let warning =
+                    format!("skipped offsets {start} to {last} of partition {partition}: {error}");
+                Ok(Recovery::Skip { warning })
+            }
+        }
     }
 
     /// The log's start and end offsets, if a read failed because the log no longer has all of `range`.
@@ -213,7 +247,7 @@ impl Scan<'_> {
         let mut read = Read::new(range.start, range.end);
         let window = range.window.max(FIRST_WINDOW);
         let batches = self.fetch(range.partition, read.next, fetch_bytes(window), page).await?;
-        self.scan_batches(batches, &mut read, None, page).await?;
+        self.scan_batches(batches, &mut read, ReadMode::Forward, page).await?;
         let is_full = self.limit <= read.matches.len();
         Ok(Chunk {
             reached: read.next,
@@ -238,50 +272,62 @@ impl Scan<'_> {
         let mut max_bytes = fetch_bytes(window);
 
         // Makes no progress, so that the next read tries again with a smaller window.
-        let smaller = Chunk {
+        let retry_smaller = Chunk {
             reached: range.end,
             matches: Vec::new(),
             last_timestamp: None,
             window: window.div_ceil(8),
         };
 
-        let first = read.next;
+        let window_start = read.next;
         while read.next < read.end {
             if read.is_over_budget() && can_shrink {
-                return Ok(smaller);
+                return Ok(retry_smaller);
             }
 
-            let before = read.next;
-            let fetched = self.fetch(range.partition, read.next, max_bytes, page).await;
-            // A window that needs several fetches may never fit in a quota.
-            if matches!(fetched, Err(Interruption::Throttled)) && first < before {
-                return Ok(smaller);
-            }
+            let fetch_offset = read.next;
+            let fetched = match self.fetch(range.partition, fetch_offset, max_bytes, page).await {
+                // A window that needs several fetches may never fit in a quota.
+                Err(Interruption::Throttled) if fetch_offset > window_start => {
+                    return Ok(retry_smaller);
+                }
+                other => other?,
+            };
 
-            // An entry that cannot be parsed must not take the valid records after it along.
-            match self.scan_batches(fetched?, &mut read, Some(floor), page).await {
-                Err(_) if can_shrink => return Ok(smaller),
+            match self.scan_batches(fetched, &mut read, ReadMode::Backward { floor }, page).await {
+                // The valid records after an entry that cannot be parsed are in reach of a smaller window.
+                Err(_) if can_shrink => return Ok(retry_smaller),
                 other => other?,
             }
-            if read.next == before && (window == 1 || !read.is_over_budget()) {
+
+            // A read that only ran out of budget is retried with a smaller window, at the top of the loop.
+            let is_stalled = read.next == fetch_offset;
+            if is_stalled && !(can_shrink && read.is_over_budget()) {
                 return Err(Interruption::Empty);
             }
 
+            // Only the first fetch may extend the window.
             floor = read.next;
             max_bytes = (max_bytes * 4).min(FETCH_BYTES_MAX);
         }
 
-        // The next window, with its extension, must fit in the budget.
-        let time_factor = if window == 1 { 64 } else { 8 };
-        let is_fast = read.decode_time * time_factor < DECODE_TIME;
-        let is_small =
-            is_fast && read.decoded_bytes < PAGE_BYTES / 4 && read.matches.len() < self.limit;
+        let next_window = self.next_backward_window(window, &read);
         Ok(Chunk {
             reached: read.start,
             last_timestamp: read.timestamps.map(|(first, _)| first),
             matches: read.matches.into_iter().rev().collect(),
-            window: if is_small { window.saturating_mul(4) } else { window },
+            window: next_window,
         })
+    }
+
+    /// Grows the window if `read` was cheap and did not fill the page.
+    fn next_backward_window(&self, window: u64, read: &Read) -> u64 {
+        // The next window, with its extension, must fit in the budget.
+        let time_factor = if window == 1 { 64 } else { 8 };
+        let is_fast = read.decode_time * time_factor < DECODE_TIME;
+        let is_small = read.decoded_bytes < PAGE_BYTES / 4 && read.matches.len() < self.limit;
+
+        if is_fast && is_small { window.saturating_mul(4) } else { window }
     }
 
     /// How many offsets before its window a backward read may take from the first batch.
@@ -318,13 +364,12 @@ impl Scan<'_> {
         }
     }
 
-    /// Filters the fetched records. A forward read stops at a full page. A backward read has a `floor`, down to which it
-    /// uses the records of the first batch, and it keeps the last page.
+    /// Filters the fetched records into `read`. Fails if the first batch cannot be parsed.
     async fn scan_batches(
         &mut self,
         Fetched { batches, is_stable }: Fetched,
         read: &mut Read,
-        floor: Option<u64>,
+        mode: ReadMode,
         page: &mut Page,
     ) -> Result<(), Interruption> {
         for (at, batch) in batches.enumerate() {
@@ -333,18 +378,26 @@ impl Scan<'_> {
                 Err(_) if at > 0 => break,
                 other => other.map_err(Interruption::Failed)?,
             };
-            if let Some(floor) = floor.filter(|floor| at == 0 && *floor < read.next) {
+
+            // Extend a backward read to the start of its first batch.
+            if at == 0
+                && let ReadMode::Backward { floor } = mode
+                && floor < read.next
+            {
                 read.start = batch.base_offset().0.clamp(floor, read.start);
                 read.next = read.start;
             }
+
             let batch_end = batch.next_offset().0.clamp(read.next, read.end);
             let info = BatchInfo::of(&batch, is_stable);
-            match self.scan_batch(&batch, info, read, floor.is_some(), page).await {
+            match self.scan_batch(&batch, info, read, mode, page).await {
                 Ok(ControlFlow::Break(())) => break,
                 Ok(ControlFlow::Continue(())) => {}
                 Err(error) => page
                     .warn(format!("skipped the batch at offset {}: {error}", batch.base_offset())),
             }
+
+            // The batch may end with offsets that yielded no record.
             read.next = read.next.max(batch_end);
             if read.next == read.end || read.is_over_budget() {
                 break;
@@ -360,7 +413,7 @@ impl Scan<'_> {
         batch: &FetchedBatch,
         info: BatchInfo,
         read: &mut Read,
-        is_backward: bool,
+        mode: ReadMode,
         page: &mut Page,
     ) -> Result<ControlFlow<()>, ClientError> {
         if self.read_committed && batch.is_aborted() {
@@ -370,23 +423,31 @@ impl Scan<'_> {
         for record in batch.records_including_aborted()? {
             let record = record?;
             consume_budget().await;
-            if read.end <= record.offset.0 {
+            if record.offset.0 >= read.end {
                 break;
             }
-            if read.next <= record.offset.0 {
-                self.scan_record(&record, &info, read, page).await;
-                if is_backward {
-                    self.drop_oldest_matches(read);
+            if record.offset.0 < read.next {
+                continue;
+            }
+
+            self.scan_record(&record, &info, read, page).await;
+            match mode {
+                ReadMode::Forward => {
+                    if read.matches.len() >= self.limit || read.matched_bytes > PAGE_BYTES {
+                        return Ok(ControlFlow::Break(()));
+                    }
                 }
-                let is_full = self.limit <= read.matches.len() || read.matched_bytes > PAGE_BYTES;
-                if (is_full && !is_backward) || read.is_over_budget() {
-                    return Ok(ControlFlow::Break(()));
-                }
+                ReadMode::Backward { .. } => self.drop_oldest_matches(read),
+            }
+            if read.is_over_budget() {
+                return Ok(ControlFlow::Break(()));
             }
         }
+
         Ok(ControlFlow::Continue(()))
     }
 
+    /// Advances `read` past the record, and adds the record to its matches if it passes the filter.
     async fn scan_record(
         &mut self,
         record: &ConsumedRecord,

@@ -171,19 +171,16 @@ impl SchemaRegistry {
                 return Err(format!("the schema has more than {REFERENCES_MAX} references"));
             }
             seen.push(name.clone());
-            let encode = |byte: u8| match byte.is_ascii_alphanumeric() || b"-_".contains(&byte) {
-                true => char::from(byte).to_string(),
-                false => format!("%{byte:02X}"),
-            };
-            let subject = String::from_iter(subject.bytes().map(encode));
+
+            let subject = percent_encode(&subject);
             let document =
                 self.get(&format!("subjects/{subject}/versions/{version}?deleted=true")).await?;
             Box::pin(self.load_references(document.references, seen, sources)).await?;
             sources.push((name, document.schema));
 
-            if sources.iter().map(|(name, text)| name.len() + text.len()).sum::<usize>()
-                > REFERENCED_BYTES_MAX
-            {
+            let total_bytes: usize =
+                sources.iter().map(|(name, text)| name.len() + text.len()).sum();
+            if total_bytes > REFERENCED_BYTES_MAX {
                 return Err(format!(
                     "the referenced schemas are larger than {} MiB",
                     REFERENCED_BYTES_MAX >> 20
@@ -231,6 +228,18 @@ impl SchemaRegistry {
         *self.outage.lock() = Some((message.clone(), Instant::now()));
         message
     }
+}
+
+/// Escapes `text` for use as one segment of a URL path.
+fn percent_encode(text: &str) -> String {
+    let encode = |byte: u8| {
+        if byte.is_ascii_alphanumeric() || b"-_".contains(&byte) {
+            char::from(byte).to_string()
+        } else {
+            format!("%{byte:02X}")
+        }
+    };
+    text.bytes().map(encode).collect()
 }
 
 #[cfg(test)]

@@ -245,6 +245,7 @@ pub(super) fn record_received<'a>(
     }
     drop(meter);
 
+    // Only the original records of this run are tracked.
     stamped.retain(|it| it.stamp.run_id == shared.run_id && !it.stamp.is_copy);
     if let Some(deliveries) = &runner.deliveries
         && let Some(subscription) = subscription
@@ -317,7 +318,7 @@ pub(crate) async fn start_readers(
 
         for mut reader in readers {
             reader.subscription = Some(subscription);
-            let assigned = Arc::new(AtomicUsize::new(usize::MAX));
+            let assigned = Arc::new(AtomicUsize::new(NOT_JOINED));
             tasks.spawn(reader.run(backlog, Arc::clone(&assigned)));
             assigned_counts.push(assigned);
         }
@@ -328,21 +329,31 @@ pub(crate) async fn start_readers(
         .iter()
         .filter_map(|topic| Some(shared.start_offsets.get(topic)?.len()))
         .sum();
-    let is_ready = || {
-        let counts = assigned_counts.iter().map(|count| count.load(Relaxed));
-        let assigned = counts.fold(0, usize::saturating_add);
-        // `usize::MAX` means that a consumer has not joined yet. If the load is split into segments, other machines own
-        // some of the partitions.
-        assigned != usize::MAX
-            && (!shared.segment.is_full() || assigned == partitions * subscriptions)
-    };
+    // If the load is split into segments, other machines own some of the partitions.
+    let expected = shared.segment.is_full().then(|| partitions * subscriptions);
 
     // The setup timeout bounds this wait.
-    while !is_ready() {
+    while !are_assigned(&assigned_counts, expected) {
         sleep(POLL_INTERVAL / 5).await;
     }
 
     Ok(tasks)
+}
+
+/// A consumer's count of assigned partitions until it has joined.
+const NOT_JOINED: usize = usize::MAX;
+
+/// Whether all consumers have joined and, if a total is `expected`, have that many partitions between them.
+fn are_assigned(assigned_counts: &[Arc<AtomicUsize>], expected: Option<usize>) -> bool {
+    let mut total = 0;
+    for count in assigned_counts {
+        match count.load(Relaxed) {
+            NOT_JOINED => return false,
+            count => total += count,
+        }
+    }
+
+    expected.is_none_or(|expected| total == expected)
 }
 
 /// Creates `count` members of the group `name`, or as many for each topic in the groups `name-TOPIC`.

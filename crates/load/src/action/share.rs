@@ -113,7 +113,7 @@ impl ShareWorker {
 
         let mut accepted = Vec::new();
         for shared in &records {
-            // Releasing a record only once keeps it below the delivery count limit.
+            // Only first deliveries are released, which keeps a record below the delivery count limit.
             let rate = if shared.deliveries == 1 { self.release_rate } else { 0.0 };
             self.release_accumulator = self.release_accumulator.fract() + rate;
             let should_accept = self.release_accumulator < 1.0;
@@ -132,6 +132,7 @@ impl ShareWorker {
             }
         }
 
+        // Note the offsets before the commit too: if it fails, the broker may still have stored the acknowledgements.
         insert_offsets(&mut runner.accepted.lock().sent, &accepted);
         member.commit().await?;
         runner.surplus.fetch_add(accepted.len() as u64, Relaxed);

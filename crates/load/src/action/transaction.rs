@@ -41,15 +41,17 @@ impl TransactionWorker {
         }
     }
 
+    /// Sends generated or copied records in a transaction, and commits it or, at `abort_rate`, aborts it on purpose.
     pub(super) async fn run_transaction(
         &mut self,
         mut iteration: Iteration,
     ) -> Result<(), ClientError> {
-        let first = self.writer.next_number;
+        let first_number = self.writer.next_number;
         let mut result = match &mut self.reader {
             None => self.writer.send_generated_records(iteration).await,
             Some(reader) => {
                 let Some(records) = next_records(reader).await? else { return Ok(()) };
+                // The wait for records is not part of the transaction's latency.
                 iteration.due = self.runner.now();
                 copy_records(&mut self.writer, reader, iteration, &records).await
             }
@@ -57,21 +59,18 @@ impl TransactionWorker {
 
         self.abort_accumulator = self.abort_accumulator.fract() + self.abort_rate;
         let should_commit = result.is_ok() && self.abort_accumulator < 1.0;
-        if should_commit {
+        let outcome = if should_commit {
             result = self.writer.producer.commit().await;
-        }
-        let outcome = match result {
-            _ if !should_commit => Outcome::Failed,
-            Ok(()) => Outcome::Acked,
-            Err(ClientError::MustAbort(_)) => Outcome::Failed,
-            Err(_) => Outcome::Unknown,
+            commit_outcome(&result)
+        } else {
+            Outcome::Failed
         };
 
         let abort_result =
             if outcome == Outcome::Failed { self.writer.producer.abort().await } else { Ok(()) };
         self.runner.shared.journal.lock().record_transaction(
             self.writer.tracker.writer,
-            first..self.writer.next_number,
+            first_number..self.writer.next_number,
             outcome,
         );
 
@@ -106,6 +105,15 @@ impl TransactionWorker {
         if let Some(reader) = self.reader {
             reader.close().await;
         }
+    }
+}
+
+/// What the result of a commit says about the transaction.
+fn commit_outcome(result: &Result<(), ClientError>) -> Outcome {
+    match result {
+        Ok(()) => Outcome::Acked,
+        Err(ClientError::MustAbort(_)) => Outcome::Failed,
+        Err(_) => Outcome::Unknown,
     }
 }
 

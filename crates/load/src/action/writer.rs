@@ -67,6 +67,10 @@ impl ProduceResult {
             Self::Rejected
         }
     }
+
+    fn is_failure(self) -> bool {
+        !matches!(self, Self::Acknowledged(_))
+    }
 }
 
 impl Drop for Writer {
@@ -76,18 +80,20 @@ impl Drop for Writer {
 }
 
 impl Writer {
+    /// `index` is the writer's position among the scenario's producers, and selects its topics.
     pub(super) fn new(
         runner: &Arc<ScenarioRunner>,
         index: usize,
         transactional_id: Option<String>,
     ) -> Self {
         let ScenarioRunner { scenario, shared, settings, .. } = &**runner;
-        let (writer, keys) = {
-            let mut journal = shared.journal.lock();
-            let seed = u64::from(shared.run_id) << 32 | u64::from(journal.next_writer());
-            let keys = scenario.keys.map(|space| KeySequence { space, seed });
-            (journal.add_writer(runner.index, keys), keys)
-        };
+
+        // The keys are seeded with the writer's id, so the lock is held from reading the id until it is taken.
+        let mut journal = shared.journal.lock();
+        let seed = u64::from(shared.run_id) << 32 | u64::from(journal.next_writer());
+        let keys = scenario.keys.map(|space| KeySequence { space, seed });
+        let writer = journal.add_writer(runner.index, keys);
+        drop(journal);
 
         let is_transactional = transactional_id.is_some();
         let tracker = Arc::new(ReceiptTracker {
@@ -114,11 +120,7 @@ impl Writer {
             tracker,
             next_number: 0,
             client,
-            generator: RecordGenerator::new(
-                scenario.values.clone(),
-                keys,
-                u64::from(shared.run_id) << 32 | u64::from(writer),
-            ),
+            generator: RecordGenerator::new(scenario.values.clone(), keys, seed),
             topics: topics.cloned().collect(),
         }
     }
@@ -354,56 +356,84 @@ impl ReceiptTracker {
     /// Updates the metrics for completed records. `numbers` must be ascending.
     fn complete_records(&self, numbers: impl Iterator<Item = u64>, result: ProduceResult) {
         let runner = &self.runner;
-        let mut numbers = numbers.peekable();
         let now = runner.now();
-        let mut ended = Vec::new();
-        let mut total = 0;
-        let has_failed = !matches!(result, ProduceResult::Acknowledged(_));
 
         let mut pending = self.pending.lock();
         let mut meter = runner.meter.lock();
-        while let Some(first) = numbers.peek() {
-            let at = pending.partition_point(|it| it.numbers.end <= *first);
-            let Some(entry) = pending.get_mut(at) else { break };
+        let Completion { records, iterations } =
+            complete_pending(&mut pending, &mut meter, numbers, result, now);
 
-            let mut count = 0;
-            while numbers.next_if(|number| *number < entry.numbers.end).is_some() {
-                count += 1;
-            }
-            if result != ProduceResult::Rejected {
-                entry.record_latencies(&mut meter, now, count);
-            }
-
-            total += count;
-            entry.in_flight -= count;
-            entry.has_failed |= has_failed;
-            if entry.in_flight == 0 {
-                ended.push(FinishedIteration {
-                    iteration: entry.iteration,
-                    has_failed: entry.has_failed,
-                });
-            }
-        }
-
-        while pending.pop_front_if(|it| it.in_flight == 0).is_some() {}
-
-        meter.add(SeriesKey::untagged(Metric::ProduceFailed), now, f64::from(has_failed), total);
+        meter.add(
+            SeriesKey::untagged(Metric::ProduceFailed),
+            now,
+            f64::from(result.is_failure()),
+            records,
+        );
         match result {
-            ProduceResult::Acknowledged(bytes) if total > 0 => {
-                meter.increment_counter(Metric::Sent, now, total);
+            // `records` is 0 if their iterations were abandoned. They were counted as failed then.
+            ProduceResult::Acknowledged(bytes) if records > 0 => {
+                meter.increment_counter(Metric::Sent, now, records);
                 meter.increment_counter(Metric::DataSent, now, bytes);
                 runner.acknowledged_bytes.fetch_add(bytes, Relaxed);
-                runner.records.lock().acknowledged += total;
+                runner.records.lock().acknowledged += records;
             }
-            _ => runner.records.lock().failed += total,
+            _ => runner.records.lock().failed += records,
         }
         drop(pending);
         drop(meter);
 
-        if !self.is_transactional && !ended.is_empty() {
-            runner.finish_iterations(&ended, now);
+        // A transactional iteration finishes only with its commit or abort.
+        if !self.is_transactional && !iterations.is_empty() {
+            runner.finish_iterations(&iterations, now);
         }
     }
+}
+
+/// What one produce result has completed.
+#[derive(Default)]
+struct Completion {
+    records: u64,
+    /// The iterations that have no records in flight any more.
+    iterations: Vec<FinishedIteration>,
+}
+
+/// Subtracts the records with these ascending `numbers` from their iterations, and records their latencies.
+fn complete_pending(
+    pending: &mut VecDeque<PendingIteration>,
+    meter: &mut Meter,
+    numbers: impl Iterator<Item = u64>,
+    result: ProduceResult,
+    now: Duration,
+) -> Completion {
+    let mut completion = Completion::default();
+    let mut numbers = numbers.peekable();
+
+    // A batch can span several iterations. Each pass takes the numbers that belong to one of them.
+    while let Some(first) = numbers.peek() {
+        let at = pending.partition_point(|entry| entry.numbers.end <= *first);
+        let Some(entry) = pending.get_mut(at) else { break };
+
+        let mut count = 0;
+        while numbers.next_if(|number| *number < entry.numbers.end).is_some() {
+            count += 1;
+        }
+        if result != ProduceResult::Rejected {
+            entry.record_latencies(meter, now, count);
+        }
+
+        completion.records += count;
+        entry.in_flight -= count;
+        entry.has_failed |= result.is_failure();
+        if entry.in_flight == 0 {
+            let PendingIteration { iteration, has_failed, .. } = *entry;
+            completion.iterations.push(FinishedIteration { iteration, has_failed });
+        }
+    }
+
+    // An iteration that finishes out of order stays in the queue until those before it have finished.
+    while pending.pop_front_if(|entry| entry.in_flight == 0).is_some() {}
+
+    completion
 }
 
 impl PendingIteration {

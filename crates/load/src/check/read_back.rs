@@ -1,7 +1,7 @@
 //! Reads back the records written during the run. This happens afterwards, so that the checks do not affect the
 //! measurements.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,18 +40,23 @@ pub(crate) async fn read_back(
     let mut reader = TopicReader { admin, shared, journal, stall_timeout, read: 0, progress };
     let mut verdict = CheckResults::default();
     let checked_scenarios =
-        || scenarios.iter().enumerate().filter(|(_, it)| !it.checks().is_empty());
+        || scenarios.iter().enumerate().filter(|(_, scenario)| !scenario.checks().is_empty());
 
-    // For each readable topic, whether retention and compaction have left all of this run's records in place.
-    let mut is_intact = BTreeMap::new();
+    // The intact topics are the readable ones in which retention and compaction have left all of this run's records.
+    let mut readable = BTreeSet::new();
+    let mut intact = BTreeSet::new();
     let topics: BTreeSet<_> =
         checked_scenarios().flat_map(|(_, scenario)| &scenario.topics).collect();
     for topic in topics {
         match reader.read_topic(&Arc::from(topic.as_str())).await {
-            Ok(intact) => {
-                is_intact.insert(topic, intact);
+            Ok(is_intact) => {
+                readable.insert(topic);
+                if is_intact {
+                    intact.insert(topic);
+                }
             }
             Err(error) => {
+                // None of the topic's records can be verified.
                 for log in reader.partition_states(topic) {
                     log.verifiable_from = Offset(u64::MAX);
                 }
@@ -63,13 +68,13 @@ pub(crate) async fn read_back(
     }
 
     for (number, scenario) in checked_scenarios() {
-        let unread = scenario.topics.iter().filter(|topic| !is_intact.contains_key(topic)).count();
+        let unread = scenario.topics.iter().filter(|topic| !readable.contains(topic)).count();
         verdict.add_counts(number, Check::Readable, scenario.topics.len(), unread as u64);
 
         // If the scenario copies a topic, its committed offsets show how far each partition was copied.
         let Some(source) = scenario.source_topic() else { continue };
-        let can_count_copies = shared.segment.is_full()
-            && scenario.topics.iter().all(|it| is_intact.get(it) == Some(&true));
+        let can_count_copies =
+            shared.segment.is_full() && scenario.topics.iter().all(|topic| intact.contains(topic));
         match admin.group_offsets(&shared.group_id(scenario)).await {
             Ok(committed) if can_count_copies => {
                 for log in reader.partition_states(source) {
@@ -182,6 +187,7 @@ impl TopicReader<'_> {
         }
     }
 
+    /// Reads each partition from `starts` to `ends` into the journal. Fails after `stall_timeout` without progress.
     async fn read_records(
         &mut self,
         topic: &Arc<str>,
@@ -215,6 +221,7 @@ impl TopicReader<'_> {
             }
             (self.progress)(self.read, sent);
 
+            // The sum of the positions measures progress. Records after `ends` do not count.
             let reached = consumer
                 .positions()
                 .map(|(_, index, next)| ends.get(&index).map_or(0, |end| end.0.min(next.0)))

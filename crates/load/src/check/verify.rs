@@ -58,21 +58,18 @@ struct ChunkHistory {
 }
 
 impl ChunkHistory {
+    /// Describes the chunk as one send per outcome, and one poll of all the records that were read.
+    ///
     /// `last_reads` holds each partition's last record from earlier chunks, so that ordering is also checked across
-    /// chunks.
+    /// chunks. It is updated for the next chunk.
     fn new(
         writer: &WriterState,
         chunk: &[NumberedEntry<'_>],
         last_reads: &mut BTreeMap<PartitionIndex, Read>,
     ) -> Self {
-        let to_sent = |read: &Read| Sent {
-            partition: read.partition,
-            value: read.value,
-            offset: Some(read.offset),
-        };
-
+        // Begin with the carried-over records, as acknowledged and read.
         let mut reads: Vec<Read> = last_reads.values().copied().collect();
-        let mut acked = Vec::from_iter(reads.iter().map(to_sent));
+        let mut acked: Vec<Sent> = reads.iter().map(to_sent).collect();
         let mut failed = Vec::new();
         let mut unknown = Vec::new();
         let carried = acked.len();
@@ -95,12 +92,13 @@ impl ChunkHistory {
                 }
                 // The record was acknowledged or consumed, so it must be in the log, but it was not read back. Omit its
                 // offset, which may now belong to another record.
-                _ => acked.push(Sent { offset: None, ..sent }),
+                (Outcome::Acked, ReadStatus::None)
+                | (Outcome::Acked | Outcome::Unknown, ReadStatus::Consumed) => {
+                    acked.push(Sent { offset: None, ..sent });
+                }
             }
 
-            let is_aborted_read =
-                entry.outcome == Outcome::Failed && entry.observation == ReadStatus::Consumed;
-            if entry.observation == ReadStatus::ReadBack || is_aborted_read {
+            if counts_as_read(entry) {
                 read_back += 1;
                 reads.push(read);
                 if let Some(&(partition, offset)) = writer.duplicates.get(&number) {
@@ -110,41 +108,40 @@ impl ChunkHistory {
         }
 
         let expected = acked.len() - carried;
-        let kinds = [
+        let operations = [
             OperationKind::Send(acked, Outcome::Acked),
             OperationKind::Send(failed, Outcome::Failed),
             OperationKind::Send(unknown, Outcome::Unknown),
             OperationKind::Poll(reads),
         ];
-        let operations = kinds.map(|kind| Operation {
-            client: ClientId(0),
-            begun: MonoTime::ZERO,
-            ended: MonoTime::ZERO,
-            deed: kind,
-        });
-        Self { operations, expected, read_back }
+        Self { operations: operations.map(untimed_operation), expected, read_back }
     }
+}
+
+/// Whether the history shows the record as read. That includes a failed record that a consumer received during the
+/// load, so that it is reported as an aborted read.
+fn counts_as_read(entry: &RecordEntry) -> bool {
+    match entry.observation {
+        ReadStatus::ReadBack => true,
+        ReadStatus::Consumed => entry.outcome == Outcome::Failed,
+        ReadStatus::None => false,
+    }
+}
+
+/// The send that wrote the record of `read`.
+fn to_sent(read: &Read) -> Sent {
+    Sent { partition: read.partition, value: read.value, offset: Some(read.offset) }
+}
+
+fn untimed_operation(kind: OperationKind) -> Operation {
+    Operation { client: ClientId(0), begun: MonoTime::ZERO, ended: MonoTime::ZERO, deed: kind }
 }
 
 impl Journal {
     pub(super) fn verify(&self, verdict: &mut CheckResults) {
         let mut skipped = 0;
         for writer in &self.writers {
-            let mut last_reads = BTreeMap::new();
-            for (chunk, first) in writer.entries.chunks(CHUNK_SIZE).zip((0..).step_by(CHUNK_SIZE)) {
-                let mut checked: Vec<_> = (first..)
-                    .zip(chunk)
-                    .filter(|(_, entry)| !self.is_unverifiable(entry))
-                    .map(|(number, entry)| NumberedEntry { number, entry })
-                    .collect();
-                skipped += chunk.len() - checked.len();
-                checked.retain(|record| !self.is_superseded(writer, record.number, record.entry));
-
-                let history = ChunkHistory::new(writer, &checked, &mut last_reads);
-                self.verify_history(writer, &history, verdict);
-                verdict.add_counts(writer.scenario, Check::Offsets, history.read_back, 0);
-                self.verify_offsets(writer, &checked, verdict);
-            }
+            skipped += self.verify_chunks(writer, verdict);
             self.verify_unchanged(writer, verdict);
             self.verify_transactions(writer, verdict);
             self.verify_copies(writer, verdict);
@@ -160,6 +157,34 @@ impl Journal {
                 self.untracked
             ));
         }
+    }
+
+    /// Runs the checks that take a writer's records in chunks. Returns the number of records that could not be checked.
+    fn verify_chunks(&self, writer: &WriterState, verdict: &mut CheckResults) -> usize {
+        let mut skipped = 0;
+        let mut last_reads = BTreeMap::new();
+        let first_numbers = (0..).step_by(CHUNK_SIZE);
+
+        for (chunk, first_number) in writer.entries.chunks(CHUNK_SIZE).zip(first_numbers) {
+            let mut checked: Vec<_> = (first_number..)
+                .zip(chunk)
+                .filter(|(_, entry)| !self.is_unverifiable(entry))
+                .map(|(number, entry)| NumberedEntry { number, entry })
+                .collect();
+            skipped += chunk.len() - checked.len();
+
+            // Compaction may remove a superseded record, which does not count as skipped.
+            checked.retain(|record| !self.is_superseded(writer, record.number, record.entry));
+
+            let history = ChunkHistory::new(writer, &checked, &mut last_reads);
+            self.verify_history(writer, &history, verdict);
+
+            // `verify_offsets` adds the failures to this count.
+            verdict.add_counts(writer.scenario, Check::Offsets, history.read_back, 0);
+            self.verify_offsets(writer, &checked, verdict);
+        }
+
+        skipped
     }
 
     fn may_be_missing(&self, writer: &WriterState, number: u32, entry: &RecordEntry) -> bool {

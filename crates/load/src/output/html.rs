@@ -319,37 +319,36 @@ fn percentile_chart(summary: &Summary) -> Chart {
 }
 
 fn render_metric_tables(summary: &Summary) -> String {
-    let (times, others): (Vec<_>, Vec<_>) =
+    let (durations, others): (Vec<_>, Vec<_>) =
         summary.rows().into_iter().partition(|row| row.values.kind == MetricKind::Trend);
-    let stats = &summary.plan.trend_stats;
-    let header: Vec<String> =
-        ["Durations".to_owned()].into_iter().chain(stats.iter().map(Stat::to_string)).collect();
-    let times = times.iter().map(|row| {
-        [escape_html(&row.name)]
-            .into_iter()
-            .chain(stats.iter().map(|it| summary.format_cell(&row.values, *it)))
-            .collect()
-    });
 
-    let others = others
+    let scenario_rows =
+        summary.plan.describe().zip(&summary.scenarios).map(|((name, description), progress)| {
+            let mut cells = vec![format!("{}<small>{description}</small>", escape_html(name))];
+            cells.extend(progress.outcomes().map(|(_, count)| count.to_string()));
+            cells
+        });
+    let scenario_table = render_table(
+        &["Scenarios", "succeeded", "failed", "unfinished", "cancelled", "dropped"],
+        scenario_rows,
+    );
+
+    let stats = &summary.plan.trend_stats;
+    let mut duration_header = vec!["Durations".to_owned()];
+    duration_header.extend(stats.iter().map(Stat::to_string));
+    let duration_rows = durations.iter().map(|row| {
+        let mut cells = vec![escape_html(&row.name)];
+        cells.extend(stats.iter().map(|stat| summary.format_cell(&row.values, *stat)));
+        cells
+    });
+    let duration_table = render_table(&duration_header, duration_rows);
+
+    let other_rows = others
         .iter()
         .map(|row| [vec![escape_html(&row.name)], summary.format_cells(&row.values)].concat());
+    let other_table = render_table(&["Other metrics", "", ""], other_rows);
 
-    let scenarios =
-        summary.plan.describe().zip(&summary.scenarios).map(|((name, description), progress)| {
-            let counts = progress.outcomes().map(|(_, count)| count.to_string());
-            [format!("{}<small>{description}</small>", escape_html(name))]
-                .into_iter()
-                .chain(counts)
-                .collect()
-        });
-
-    let others = render_table(&["Other metrics", "", ""], others);
-    let scenarios = render_table(
-        &["Scenarios", "succeeded", "failed", "unfinished", "cancelled", "dropped"],
-        scenarios,
-    );
-    format!("{scenarios}{}{others}", render_table(&header, times))
+    format!("{scenario_table}{duration_table}{other_table}")
 }
 
 /// Renders a table from cells that are already HTML. Returns an empty string if there are no rows.

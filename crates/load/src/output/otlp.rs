@@ -25,24 +25,25 @@ pub(super) fn encode(summary: &Summary, xk6_names: bool) -> Vec<u8> {
     let start = nanos(summary.started + summary.totals.from);
     let time = nanos(unix_time());
 
+    // The series are sorted by metric. Each run of them becomes one OTLP metric, exported under each of its names.
     let all: Vec<_> = summary.totals.series.iter().collect();
     let mut metrics = Vec::new();
     for series in all.chunk_by(|((one, _), _), ((next, _), _)| one.metric == next.metric) {
         let Some(((first_key, _), _)) = series.first() else { continue };
-        let kind = first_key.metric;
+        let source = first_key.metric;
         let mut metric = Metric::default();
         for ((key, scenario), values) in series {
             let tags = summary.plan.scenarios.get(*scenario).map(|it| series_tags(it, *key));
             metric.add_series(tags.unwrap_or_default(), values, start, time);
         }
 
-        let (suffix, unit) = match kind.kind() {
+        let (suffix, unit) = match source.kind() {
             MetricKind::Rate => (".total", ""),
             MetricKind::Trend => ("", "ms"),
             MetricKind::Data => ("", "By"),
             MetricKind::Counter | MetricKind::Gauge => ("", ""),
         };
-        metrics.extend(kind.names(xk6_names).map(|name| Metric {
+        metrics.extend(source.names(xk6_names).map(|name| Metric {
             name: format!("{prefix}{name}{suffix}"),
             unit: unit.to_owned(),
             ..metric.clone()
@@ -52,9 +53,9 @@ pub(super) fn encode(summary: &Summary, xk6_names: bool) -> Vec<u8> {
     let service = std::env::var(SERVICE_ENV_VAR).unwrap_or_else(|_| "k6".to_owned());
     let resource =
         Resource { attributes: attributes([("service.name".to_owned(), service)].into()) };
-    let resource =
+    let resource_metrics =
         ResourceMetrics { resource: Some(resource), scopes: vec![ScopeMetrics { metrics }] };
-    MetricsData { resources: vec![resource] }.encode_to_vec()
+    MetricsData { resources: vec![resource_metrics] }.encode_to_vec()
 }
 
 fn attributes(tags: Tags) -> Vec<KeyValue> {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::str::FromStr;
 use std::sync::Arc;
-use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -78,37 +78,13 @@ pub(super) struct SampleWriter {
 
 impl SampleWriter {
     pub(super) fn start(
-        mut outputs: Vec<LineOutput>,
+        outputs: Vec<LineOutput>,
         scenarios: Vec<Arc<ScenarioRunner>>,
         started: Duration,
     ) -> Self {
         let (stop_sender, stop_receiver) = channel();
         let thread = tokio::task::spawn_blocking(move || {
-            let mut failures = Vec::new();
-            let mut is_last = false;
-            let mut succeeded = |written: Result<(), String>| {
-                written.map_err(|reason| failures.push(reason)).is_ok()
-            };
-
-            while !is_last {
-                is_last = stop_receiver.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Timeout);
-                for scenario in &scenarios {
-                    let samples =
-                        scenario.meter.lock().samples.replace(Vec::new()).unwrap_or_default();
-                    outputs.retain_mut(|lines| {
-                        succeeded(
-                            samples
-                                .iter()
-                                .try_for_each(|it| lines.write_sample(scenario, it, started)),
-                        )
-                    });
-                }
-                outputs.retain_mut(|lines| succeeded(lines.flush(is_last)));
-            }
-
-            let dropped: u64 = scenarios.iter().map(|it| it.meter.lock().dropped_samples).sum();
-            failures.extend((dropped > 0).then(|| format!("dropped {dropped} samples because the outputs could not keep up; the summary still includes them")));
-            failures
+            write_until_stopped(outputs, &scenarios, started, &stop_receiver)
         });
 
         Self { stop_sender, thread }
@@ -119,6 +95,55 @@ impl SampleWriter {
         drop(self.stop_sender);
         self.thread.await.unwrap_or_else(|error| vec![error.to_string()])
     }
+}
+
+/// Writes the scenarios' samples at every interval, and once more when stopped. An output that fails is closed, and the
+/// others continue. Returns the failures.
+fn write_until_stopped(
+    mut outputs: Vec<LineOutput>,
+    scenarios: &[Arc<ScenarioRunner>],
+    started: Duration,
+    stop: &Receiver<()>,
+) -> Vec<String> {
+    let mut failures = Vec::new();
+    loop {
+        let is_last = stop.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Timeout);
+
+        for scenario in scenarios {
+            let samples = scenario.meter.lock().samples.replace(Vec::new()).unwrap_or_default();
+            write_to_each(&mut outputs, &mut failures, |output| {
+                samples.iter().try_for_each(|sample| output.write_sample(scenario, sample, started))
+            });
+        }
+        write_to_each(&mut outputs, &mut failures, |output| output.flush(is_last));
+
+        if is_last {
+            break;
+        }
+    }
+
+    let dropped: u64 = scenarios.iter().map(|it| it.meter.lock().dropped_samples).sum();
+    if dropped > 0 {
+        failures.push(format!(
+            "dropped {dropped} samples because the outputs could not keep up; the summary still includes them"
+        ));
+    }
+    failures
+}
+
+/// Calls `write` on each output. Removes those for which it fails, and adds the reasons to `failures`.
+fn write_to_each(
+    outputs: &mut Vec<LineOutput>,
+    failures: &mut Vec<String>,
+    write: impl Fn(&mut LineOutput) -> Result<(), String>,
+) {
+    outputs.retain_mut(|output| match write(output) {
+        Ok(()) => true,
+        Err(reason) => {
+            failures.push(reason);
+            false
+        }
+    });
 }
 
 impl LineOutput {
@@ -154,6 +179,8 @@ impl LineOutput {
     ) -> Result<(), String> {
         let Sample { key, value, times, .. } = *sample;
         let time = started + sample.time;
+
+        // The date is formatted only once per second.
         if self.second != time.as_secs() {
             self.second = time.as_secs();
             self.formatted_second = format_date(time, "%Y-%m-%dT%H:%M:%S").to_string();
@@ -190,6 +217,7 @@ impl LineOutput {
                 }
             };
 
+            // The sample stands for `times` equal ones, and each gets a line.
             if times > 1 {
                 let line = self.buffer.split_off(line_start);
                 for _ in 0..times {

@@ -89,26 +89,10 @@ impl SeriesExporter {
         self.has_otlp |= format != OutputFormat::RemoteWrite;
         self.warnings.lock().extend(unsupported_variables(format));
 
-        let mut latest = self.latest.subscribe();
+        let latest = self.latest.subscribe();
         let warnings = Arc::clone(&self.warnings);
-        self.pushers.spawn(async move {
-            let mut has_warned = false;
-            loop {
-                let _ = tokio::time::timeout(PUSH_INTERVAL, latest.wait_for(|it| it.is_last)).await;
-                let snapshot = latest.borrow().clone();
-                match push(format, &endpoint, &snapshot).await {
-                    pushed if snapshot.is_last => {
-                        return pushed.map_err(|reason| {
-                            format!("failed to push the final metrics to {endpoint}: {reason}")
-                        });
-                    }
-                    Err(reason) if !std::mem::replace(&mut has_warned, true) => {
-                        warnings.lock().push(format!("{endpoint}: {reason}"))
-                    }
-                    _ => {}
-                }
-            }
-        });
+        self.pushers
+            .spawn(async move { push_until_last(format, &endpoint, latest, &warnings).await });
         Ok(())
     }
 
@@ -213,28 +197,58 @@ fn label_name(tag: &str) -> String {
     }
 }
 
+/// Pushes the latest snapshot at every interval, and the last one at once. Only the push of the last one can fail the
+/// output; of the earlier failures, the first becomes a warning.
+async fn push_until_last(
+    format: OutputFormat,
+    endpoint: &Endpoint,
+    mut latest: watch::Receiver<Snapshot>,
+    warnings: &Mutex<Vec<String>>,
+) -> Result<(), String> {
+    let mut has_warned = false;
+    loop {
+        let _ = tokio::time::timeout(PUSH_INTERVAL, latest.wait_for(|it| it.is_last)).await;
+        let snapshot = latest.borrow().clone();
+        let pushed = push(format, endpoint, &snapshot).await;
+
+        if snapshot.is_last {
+            return pushed.map_err(|reason| {
+                format!("failed to push the final metrics to {endpoint}: {reason}")
+            });
+        }
+        if let Err(reason) = pushed
+            && !has_warned
+        {
+            has_warned = true;
+            warnings.lock().push(format!("{endpoint}: {reason}"));
+        }
+    }
+}
+
 async fn push(format: OutputFormat, endpoint: &Endpoint, latest: &Snapshot) -> Result<(), String> {
     let authorization = std::env::var(AUTHORIZATION_ENV_VAR).ok();
     let mut headers =
         vec![("content-type", "application/x-protobuf"), ("user-agent", "ottla-load")];
     headers.extend(authorization.as_deref().map(|it| ("authorization", it)));
 
-    // With k6's usual prefix `k6_`, the two sets of names would collide in Prometheus.
-    let body = if format == OutputFormat::Otlp && std::env::var_os(otlp::PREFIX_ENV_VAR).is_none() {
-        let times = (latest.since, unix_time());
-        // Concatenated protobuf messages decode as one merged message.
-        [&latest.otlp[..], &write_points(&latest.points, &[("service.name", "ottla-load")], times)]
-            .concat()
-    } else if format != OutputFormat::RemoteWrite {
-        latest.otlp.to_vec()
-    } else {
-        headers.extend([
-            ("content-encoding", "snappy"),
-            ("x-prometheus-remote-write-version", "0.1.0"),
-        ]);
-        snap::raw::Encoder::new()
-            .compress_vec(&encode_remote_write(&latest.points))
-            .map_err(|error| error.to_string())?
+    let body = match format {
+        OutputFormat::RemoteWrite => {
+            headers.extend([
+                ("content-encoding", "snappy"),
+                ("x-prometheus-remote-write-version", "0.1.0"),
+            ]);
+            snap::raw::Encoder::new()
+                .compress_vec(&encode_remote_write(&latest.points))
+                .map_err(|error| error.to_string())?
+        }
+        // Send the Prometheus names too, unless a prefix is set: with k6's usual `k6_`, the two sets would collide.
+        OutputFormat::Otlp if std::env::var_os(otlp::PREFIX_ENV_VAR).is_none() => {
+            let times = (latest.since, unix_time());
+            let points = write_points(&latest.points, &[("service.name", "ottla-load")], times);
+            // Concatenated protobuf messages decode as one merged message.
+            [&latest.otlp[..], &points].concat()
+        }
+        _ => latest.otlp.to_vec(),
     };
 
     let response = endpoint

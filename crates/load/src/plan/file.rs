@@ -187,26 +187,35 @@ fn parse_thresholds(node: &Node<'_>, scenarios: &[Scenario]) -> ParseResult<Vec<
             let mut condition = Condition::parse(&text.text()?, threshold.metric.kind())
                 .map_err(|reason| node.error(reason))?;
             let delay = item.child("delayAbortEval").parse_or(Duration::ZERO, Node::duration)?;
-            condition.abort_after =
-                item.child("abortOnFail").parse_or(false, Node::boolean)?.then_some(delay);
+            let aborts_on_fail = item.child("abortOnFail").parse_or(false, Node::boolean)?;
+            condition.abort_after = aborts_on_fail.then_some(delay);
             threshold.conditions.push(condition);
         }
         all.push(threshold);
     }
 
-    // Add a default threshold, so that a run that loses records fails even if the file has no threshold on `checks`.
-    let is_judged = |index: &usize| all.iter().any(|it| it.judges(Metric::Checks, *index));
-    let checked = scenarios.iter().enumerate().filter(|(_, it)| it.has_metric(Metric::Checks));
-    let (judged, others): (Vec<_>, Vec<_>) = checked.map(|(index, _)| index).partition(is_judged);
-    if judged.is_empty() && !others.is_empty() {
+    add_default_check_thresholds(&mut all, scenarios);
+    Ok(all)
+}
+
+/// Adds thresholds on `checks` where the file has none, so that a run that loses records fails.
+fn add_default_check_thresholds(all: &mut Vec<Threshold>, scenarios: &[Scenario]) {
+    let (with_threshold, without_threshold): (Vec<_>, Vec<_>) = scenarios
+        .iter()
+        .enumerate()
+        .filter(|(_, scenario)| scenario.has_metric(Metric::Checks))
+        .map(|(index, _)| index)
+        .partition(|index| all.iter().any(|threshold| threshold.judges(Metric::Checks, *index)));
+
+    if with_threshold.is_empty() && !without_threshold.is_empty() {
+        // One threshold covers all scenarios.
         all.insert(0, Threshold::all_checks_pass(scenarios, None));
-    } else {
-        all.extend(
-            others.into_iter().map(|index| Threshold::all_checks_pass(scenarios, Some(index))),
-        );
+        return;
     }
 
-    Ok(all)
+    for index in without_threshold {
+        all.push(Threshold::all_checks_pass(scenarios, Some(index)));
+    }
 }
 
 fn parse_trend_stats(node: &Node<'_>) -> ParseResult<Vec<Stat>> {

@@ -53,6 +53,8 @@ impl Driver {
 
         // Ignore `enable.auto.commit`: when it is off, the benchmark's consumers commit manually instead.
         client.remove("enable.auto.commit");
+
+        // Only validate the values here.
         Settings::new(ClientOptions::new(Vec::new()), &client)
             .map_err(|error| error.to_string())?;
 
@@ -80,7 +82,7 @@ impl Driver {
         let cycle = parse_backlog_cycle(&root, warmup)?;
         // With a partial drain, the workload accepts that this much of the backlog remains.
         let is_partial = root.child("backlogDrainRatio").number(1.0).is_ok_and(|ratio| ratio < 1.0);
-        let allowed = match cycle {
+        let thresholds = match cycle {
             Some(cycle) if is_partial => {
                 Some(json!({"kafka_records_undelivered": format!("count<={}", cycle.drained)}))
             }
@@ -88,7 +90,7 @@ impl Driver {
         };
 
         let file = json!({
-            "thresholds": allowed,
+            "thresholds": thresholds,
             "name": root.child("name").text()?,
             "client": self.client,
             "setup": {"topics": names.iter().map(|name| (name.clone(), topic.clone())).collect::<Map<_, _>>()},
@@ -180,6 +182,7 @@ fn translate_workload(
     })];
 
     if rate == 0.0 || rate >= UNLIMITED_RATE {
+        // As fast as possible: each producer keeps 64 iterations of about 64 KiB in flight.
         parts.push(json!({"vus": producers * 64, "records": (64_u64 << 10).div_ceil(size)}));
     } else {
         parts.push(json!({"rate": rate, "maxVUs": 1_000_000}));

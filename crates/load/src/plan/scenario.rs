@@ -55,9 +55,8 @@ pub(super) fn parse_scenario(
 ) -> ParseResult<Scenario> {
     // Reject a scalar or a list in place of the scenario's mapping.
     node.entries()?;
-    let choices = ACTIONS.map(|(name, keys)| (name, (name, keys)));
-    let (action_name, action_keys) =
-        node.child("action").parse_or(ACTIONS[0], |it| it.parse_choice("action", &choices))?;
+
+    let (action_name, action_keys) = select_action(node)?;
     let (executor_name, executor_keys) = select_executor(node)?;
     node.reject_unknown_keys(&format!(
         "action executor topic {executor_keys} {action_keys} startTime gracefulStop tags client"
@@ -110,6 +109,13 @@ pub(super) fn parse_scenario(
         is_checked: inherited.is_checked,
         action,
     })
+}
+
+/// The name of the scenario's action, and the keys that it allows.
+fn select_action(node: &Node<'_>) -> ParseResult<(&'static str, &'static str)> {
+    let [default, ..] = ACTIONS;
+    let choices = ACTIONS.map(|(name, keys)| (name, (name, keys)));
+    node.child("action").parse_or(default, |it| it.parse_choice("action", &choices))
 }
 
 fn parse_topic_names(node: &Node<'_>, action: &Action) -> ParseResult<Vec<String>> {
@@ -197,6 +203,7 @@ fn parse_action(name: &str, node: &Node<'_>) -> ParseResult<Action> {
                     .parse_or(AdminCall::Metadata, |it| it.parse_choice("call", &calls))?,
             )
         }
+        // `produce` and `e2e`.
         _ => {
             let readers = parse_reader_settings(node)?;
             Action::Produce {
@@ -359,9 +366,11 @@ fn parse_value_source(node: &Node<'_>, dir: &Path) -> ParseResult<ValueSource> {
             .map_err(|reason| node.error(reason));
     }
 
+    // For `file` and `lines`, the text is a path.
     let path = dir.join(text);
     let file_error = |reason: String| node.error(format!("{}: {reason}", path.display()));
-    let bytes = read_file(&path, VALUE_MAX as u64 >> 20).map_err(file_error)?;
+    let max_mib = VALUE_MAX as u64 >> 20;
+    let bytes = read_file(&path, max_mib).map_err(file_error)?;
     if source == "file" {
         return Ok(ValueSource::Fixed([bytes].into()));
     }

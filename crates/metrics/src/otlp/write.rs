@@ -49,6 +49,7 @@ pub fn write_otlp_parts(
 
     let mut all = registry.read(now).peekable();
     std::iter::from_fn(move || {
+        // Each call builds one body, until no series is left.
         all.peek()?;
 
         let mut metrics: Vec<Metric> = Vec::new();
@@ -58,7 +59,8 @@ pub fn write_otlp_parts(
             && let Some(series) = all.next()
         {
             let definition = series.definition;
-            if !last.is_some_and(|last| std::ptr::eq(last, definition)) {
+            let continues_metric = last.is_some_and(|last| std::ptr::eq(last, definition));
+            if !continues_metric {
                 let name = definition.prometheus_name();
                 let description = definition.doc.to_owned();
                 size += name.len() + description.len() + POINT_OVERHEAD;

@@ -158,12 +158,10 @@ impl Config {
         let mut ignored = unknown_keys(&keys, &TOP_LEVEL_KEYS, "");
         let rules = keys.get("rules").and_then(Value::as_sequence);
         for (at, rule) in rules.into_iter().flatten().enumerate() {
-            let prefix = format!("rule {}: ", at + 1);
-            ignored.extend(
-                rule.as_mapping()
-                    .into_iter()
-                    .flat_map(|keys| unknown_keys(keys, &RULE_KEYS, &prefix)),
-            );
+            if let Some(rule_keys) = rule.as_mapping() {
+                let prefix = format!("rule {}: ", at + 1);
+                ignored.extend(unknown_keys(rule_keys, &RULE_KEYS, &prefix));
+            }
         }
 
         // If both the old and the new name of a key are present, the new one takes precedence.

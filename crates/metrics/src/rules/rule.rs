@@ -117,11 +117,12 @@ impl Rule {
 
         let (name, pairs) = match &self.name {
             Some(name) => {
-                let pairs = self.labels.iter();
-                let pairs =
-                    pairs.map(|(name, value)| (name.expand(captures), value.expand(captures)));
-                let pairs = pairs.filter(|(_, value)| !value.is_empty());
-                (name.expand(captures), bean.labels.iter().cloned().chain(pairs).collect())
+                let rule_labels = self
+                    .labels
+                    .iter()
+                    .map(|(label, value)| (label.expand(captures), value.expand(captures)))
+                    .filter(|(_, value)| !value.is_empty());
+                (name.expand(captures), bean.labels.iter().cloned().chain(rule_labels).collect())
             }
             None => {
                 let (name, mut pairs) = bean.default_name(attribute);

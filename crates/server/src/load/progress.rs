@@ -43,6 +43,7 @@ impl ProgressDisplay {
                     ));
                 }
             }
+            // The checks announce themselves with a total of 0.
             Event::Checking(_, 0) => {
                 self.multi.suspend(|| self.terminal.info("Verifying the log."))
             }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use ottla_net::{BoundListener, TlsStream};
 use ottla_tls::ServerTls;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
 use tokio::task::{AbortHandle, JoinSet};
 
 /// Maximum number of concurrent TLS handshakes. At the limit, a new handshake aborts the oldest, so that idle
@@ -38,6 +39,27 @@ impl HttpAcceptor {
     pub(super) fn new(listener: BoundListener, tls: Option<Arc<ServerTls>>) -> Self {
         Self { listener, tls, handshakes: JoinSet::new(), handshake_order: VecDeque::new() }
     }
+
+    /// Runs a TLS handshake in a task, so that a slow client does not delay the others.
+    fn start_handshake(&mut self, stream: TcpStream, peer: SocketAddr, tls: Arc<ServerTls>) {
+        self.handshake_order.retain(|task| !task.is_finished());
+        if self.handshake_order.len() >= MAX_HANDSHAKES
+            && let Some(oldest) = self.handshake_order.pop_front()
+        {
+            oldest.abort();
+        }
+
+        let task = self.handshakes.spawn(async move {
+            match TlsStream::accept(stream, &tls, HANDSHAKE_TIMEOUT).await {
+                Ok(stream) => Some((Box::new(stream) as Stream, peer)),
+                Err(reason) => {
+                    tracing::info!(%peer, %reason, "TLS handshake failed on the HTTP listener");
+                    None
+                }
+            }
+        });
+        self.handshake_order.push_back(task);
+    }
 }
 
 impl axum::serve::Listener for HttpAcceptor {
@@ -49,31 +71,15 @@ impl axum::serve::Listener for HttpAcceptor {
             let accepted = tokio::select! {
                 Some(done) = self.handshakes.join_next() => match done {
                     Ok(Some(ready)) => return ready,
-                    _ => continue,
+                    // The handshake failed or was aborted.
+                    Ok(None) | Err(_) => continue,
                 },
                 accepted = self.listener.accept() => accepted,
             };
 
             match (accepted, &self.tls) {
                 (Ok((stream, peer)), None) => return (Box::new(stream), peer),
-                (Ok((stream, peer)), Some(tls)) => {
-                    self.handshake_order.retain(|task| !task.is_finished());
-                    if self.handshake_order.len() >= MAX_HANDSHAKES {
-                        self.handshake_order.pop_front().inspect(AbortHandle::abort);
-                    }
-
-                    let tls = tls.clone();
-                    let task = self.handshakes.spawn(async move {
-                        match TlsStream::accept(stream, &tls, HANDSHAKE_TIMEOUT).await {
-                            Ok(stream) => Some((Box::new(stream) as Stream, peer)),
-                            Err(reason) => {
-                                tracing::info!(%peer, %reason, "TLS handshake failed on the HTTP listener");
-                                None
-                            }
-                        }
-                    });
-                    self.handshake_order.push_back(task);
-                }
+                (Ok((stream, peer)), Some(tls)) => self.start_handshake(stream, peer, tls.clone()),
                 // Accept fails if the connection is already closed or no file descriptor is available; retrying
                 // immediately would spin.
                 (Err(error), _) => {

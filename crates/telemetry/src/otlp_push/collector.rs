@@ -36,6 +36,14 @@ pub(super) enum PushOutcome {
     TooLarge,
 }
 
+enum PartOutcome {
+    Accepted,
+    /// The collector rejected all or some of the part, for this reason. The next part is still sent.
+    Rejected(String),
+    /// The remaining parts are not sent.
+    EndsPush(PushOutcome),
+}
+
 impl PushOutcome {
     pub(super) fn error_message(&self) -> Option<&str> {
         match self {
@@ -65,46 +73,61 @@ impl Collector {
         parts: Vec<ExportRequest>,
         deadline: Instant,
     ) -> PushOutcome {
-        let mut outcome = PushOutcome::Accepted;
+        let mut first_rejection = None;
         for part in parts {
-            let uri = format!("{}/{}", self.uri, part.signal);
-            let body = Bytes::from(part.body);
-            let mut backoff = INITIAL_BACKOFF;
-
-            let error_message = loop {
-                let (wait, reason) = match self.send(&uri, body.clone(), part.is_compressed).await {
-                    CollectorResponse::Accepted(error_message) => break error_message,
-                    CollectorResponse::Rejected(reason) => break Some(reason),
-                    CollectorResponse::TooLarge => return PushOutcome::TooLarge,
-                    CollectorResponse::UnsupportedMediaType if part.is_compressed => {
-                        // Pushes are uncompressed from now on.
-                        self.accepts_gzip = false;
-                        return PushOutcome::Failed(
-                            "the collector does not accept gzip".to_owned(),
-                        );
-                    }
-                    CollectorResponse::UnsupportedMediaType => {
-                        break Some("the collector does not accept protobuf".to_owned());
-                    }
-                    CollectorResponse::Retry(wait, reason) => (wait, reason),
-                };
-
-                let retry_at = Instant::now() + wait.unwrap_or_else(|| with_jitter(backoff));
-                backoff *= 2;
-                if wait.is_some() {
-                    self.not_before = retry_at;
+            match self.push_part(part, deadline).await {
+                PartOutcome::Accepted => {}
+                PartOutcome::Rejected(reason) => {
+                    first_rejection.get_or_insert(reason);
                 }
-                if deadline <= retry_at {
-                    return PushOutcome::Failed(reason);
-                }
-                tokio::time::sleep_until(retry_at).await;
-            };
-
-            if let (PushOutcome::Accepted, Some(reason)) = (&outcome, error_message) {
-                outcome = PushOutcome::Failed(reason);
+                PartOutcome::EndsPush(outcome) => return outcome,
             }
         }
-        outcome
+
+        first_rejection.map_or(PushOutcome::Accepted, PushOutcome::Failed)
+    }
+
+    /// Sends one part, and retries until `deadline` while the failure is temporary.
+    async fn push_part(&mut self, part: ExportRequest, deadline: Instant) -> PartOutcome {
+        let uri = format!("{}/{}", self.uri, part.signal);
+        let body = Bytes::from(part.body);
+        let mut backoff = INITIAL_BACKOFF;
+
+        loop {
+            let (requested_wait, reason) = match self
+                .send(&uri, body.clone(), part.is_compressed)
+                .await
+            {
+                CollectorResponse::Retry(wait, reason) => (wait, reason),
+                CollectorResponse::Accepted(None) => return PartOutcome::Accepted,
+                CollectorResponse::Accepted(Some(reason)) | CollectorResponse::Rejected(reason) => {
+                    return PartOutcome::Rejected(reason);
+                }
+                CollectorResponse::TooLarge => return PartOutcome::EndsPush(PushOutcome::TooLarge),
+                CollectorResponse::UnsupportedMediaType if part.is_compressed => {
+                    // Pushes are uncompressed from now on.
+                    self.accepts_gzip = false;
+                    let reason = "the collector does not accept gzip".to_owned();
+                    return PartOutcome::EndsPush(PushOutcome::Failed(reason));
+                }
+                CollectorResponse::UnsupportedMediaType => {
+                    let reason = "the collector does not accept protobuf".to_owned();
+                    return PartOutcome::Rejected(reason);
+                }
+            };
+
+            let retry_at = Instant::now() + requested_wait.unwrap_or_else(|| with_jitter(backoff));
+            backoff *= 2;
+
+            // A wait that the collector has requested also applies to the next push.
+            if requested_wait.is_some() {
+                self.not_before = retry_at;
+            }
+            if retry_at >= deadline {
+                return PartOutcome::EndsPush(PushOutcome::Failed(reason));
+            }
+            tokio::time::sleep_until(retry_at).await;
+        }
     }
 
     async fn send(&mut self, uri: &str, body: Bytes, is_compressed: bool) -> CollectorResponse {
