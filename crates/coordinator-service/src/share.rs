@@ -13,6 +13,7 @@ mod share_partition;
 mod store;
 mod task;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_config::{ShareConfig, ShareGroupConfig};
@@ -91,29 +92,33 @@ impl ShareHandle {
         let make_request = |topic, index| {
             StateRequest::Initialize(Some(StateEpoch(work.epoch.0)), start(topic, index))
         };
+        let results =
+            self.store.call_for_each_partition(group, &work.partitions, make_request).await;
+
         let mut done = PartitionSet::new();
         let mut to_start_at_zero = PartitionSet::new();
         let mut failed = Vec::new();
-        for (key, result) in
-            self.store.call_for_each_partition(group, &work.partitions, make_request).await
-        {
-            let starts_at_zero = start(key.topic, key.partition).is_none()
-                && is_added_partition(&initialized.partitions, key.topic, key.partition);
-            let target = if starts_at_zero { &mut to_start_at_zero } else { &mut done };
-            match result {
-                Ok(_) => drop(target.entry(key.topic).or_default().insert(key.partition)),
-                Err(rejection) => failed.push((key.topic, key.partition, rejection)),
+        for (key, result) in results {
+            if let Err(rejection) = result {
+                failed.push((key.topic, key.partition, rejection));
+            } else if start(key.topic, key.partition).is_none()
+                && is_added_partition(&initialized.partitions, key.topic, key.partition)
+            {
+                to_start_at_zero.entry(key.topic).or_default().insert(key.partition);
+            } else {
+                done.entry(key.topic).or_default().insert(key.partition);
             }
         }
 
         let make_write =
             |topic, index| self.write_start_at_zero(StateEpoch(work.epoch.0), topic, index);
-        for (key, result) in
-            self.store.call_for_each_partition(group, &to_start_at_zero, make_write).await
-        {
-            match result {
-                Ok(_) => drop(done.entry(key.topic).or_default().insert(key.partition)),
-                Err(rejection) => failed.push((key.topic, key.partition, rejection)),
+        let results =
+            self.store.call_for_each_partition(group, &to_start_at_zero, make_write).await;
+        for (key, result) in results {
+            if let Err(rejection) = result {
+                failed.push((key.topic, key.partition, rejection));
+            } else {
+                done.entry(key.topic).or_default().insert(key.partition);
             }
         }
 
@@ -169,20 +174,25 @@ impl ShareHandle {
             .await;
         self.partitions.revalidate_group(&group.as_str().into()).await;
 
-        let failures: Vec<_> = outcomes
-            .into_iter()
-            .filter_map(|(key, result)| Some((key.topic, result.err()?)))
-            .collect();
-        let result = |id: TopicId| {
-            failures
-                .iter()
-                .find(|(topic, _)| *topic == id)
-                .map_or(Ok(()), |(_, rejection)| Err(rejection.clone()))
-        };
-        let results: Vec<_> = work.partitions.keys().map(|id| (*id, result(*id))).collect();
+        // A topic fails with the error of its first failed partition.
+        let mut failures = BTreeMap::new();
+        for (key, outcome) in outcomes {
+            if let Err(rejection) = outcome {
+                failures.entry(key.topic).or_insert(rejection);
+            }
+        }
 
-        let deleted =
-            results.iter().filter(|(_, result)| result.is_ok()).map(|(id, _)| *id).collect();
+        let mut results = Vec::new();
+        let mut deleted = Vec::new();
+        for &topic in work.partitions.keys() {
+            if let Some(rejection) = failures.remove(&topic) {
+                results.push((topic, Err(rejection)));
+            } else {
+                results.push((topic, Ok(())));
+                deleted.push(topic);
+            }
+        }
+
         self.groups.submit_share(group, ShareRequest::Deleted(deleted)).await?;
         Ok(results)
     }

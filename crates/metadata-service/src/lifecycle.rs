@@ -186,11 +186,7 @@ impl LifecycleTask {
                 Ok(response) => {
                     unregistered = false;
                     backoff = BACKOFF;
-                    // Record the send time, because the controller cannot have renewed the session earlier than that.
-                    self.node.registration.record_heartbeat(sent);
-                    if !response.is_fenced {
-                        self.node.registration.renew_lease(sent);
-                    }
+                    self.record_accepted_heartbeat(sent, &response);
                     if supports_directories(&self.node) {
                         failures.mark_reported(offline);
                     }
@@ -215,7 +211,8 @@ impl LifecycleTask {
                         self.node.registration.phase.send_replace(BrokerPhase::Stopped);
                         return;
                     }
-                    self.wait_while_unregistered(!unregistered).await;
+                    let is_first_rejection = !unregistered;
+                    self.wait_while_unregistered(is_first_rejection).await;
                     unregistered = true;
                 }
                 Err(error) => {
@@ -226,6 +223,14 @@ impl LifecycleTask {
                     backoff = (backoff * 2).min(HEARTBEAT_BACKOFF_MAX);
                 }
             }
+        }
+    }
+
+    /// Records the send time, because the controller cannot have renewed the session earlier than that.
+    fn record_accepted_heartbeat(&self, sent: MonoTime, response: &BrokerHeartbeatResponse) {
+        self.node.registration.record_heartbeat(sent);
+        if !response.is_fenced {
+            self.node.registration.renew_lease(sent);
         }
     }
 
@@ -380,7 +385,8 @@ impl LifecycleTask {
                     // until the controller has noticed it.
                     let is_expected =
                         code == ErrorCode::DuplicateBrokerRegistration && backoff < BACKOFF_MAX;
-                    if !is_expected && last_logged.replace(code) != Some(code) {
+                    if !is_expected && last_logged != Some(code) {
+                        last_logged = Some(code);
                         tracing::warn!(%code, "the controller rejected the broker registration: {}", rejection_reason(code));
                     }
                     self.args.forwarder.disconnect().await;
@@ -461,32 +467,24 @@ impl LifecycleTask {
         epoch: i64,
         stopping: bool,
     ) -> Result<BrokerHeartbeatResponse, ForwardError> {
-        let published = self.published.borrow_and_update().to_wire();
+        let published_end = self.published.borrow_and_update().to_wire();
         let image = self.node.image.load_full();
+        self.was_running |= *self.node.registration.phase.borrow() == BrokerPhase::Running;
+        let is_unreachable =
+            !self.was_running && self.node.registration.has_closed_listener.load(Ordering::Acquire);
+        let is_starting = !image.is_active(self.node.id());
+        let is_stale = self.check_for_stale_metadata(is_starting);
+
         let replicas = &self.args.replicas;
+        let is_unready = || is_starting && (is_unreachable || replicas.must_stay_fenced(&image));
         let supports_cordoning =
             image.metadata_version().is_some_and(MetadataVersion::supports_cordoned_directories);
         let ids = |directories: Vec<DirectoryId>| directories.iter().map(|id| id.0).collect();
 
-        let registration = &self.node.registration;
-        self.was_running |= *registration.phase.borrow() == BrokerPhase::Running;
-        let is_unreachable =
-            !self.was_running && registration.has_closed_listener.load(Ordering::Acquire);
-
-        let is_stalled = self.stall.check(replicas, &self.args.quorum);
-        let was_stalled = registration.has_stale_metadata.fetch_or(is_stalled, Ordering::Relaxed);
-        if is_stalled && !was_stalled {
-            registration.metadata_stalled.notify_one();
-        }
-        let is_starting = !image.is_active(self.node.id());
-        // After a stall, the metadata stays stale at least until it shows the fencing.
-        let is_stale = is_stalled || (was_stalled && !is_starting);
-        let is_unready = || is_starting && (is_unreachable || replicas.must_stay_fenced(&image));
-
         let heartbeat = BrokerHeartbeatRequest {
             broker_id: self.node.id().to_wire(),
             broker_epoch: epoch,
-            current_metadata_offset: published - 1,
+            current_metadata_offset: published_end - 1,
             want_fence: !stopping && (is_stale || is_unready()),
             want_shut_down: stopping,
             offline_log_dirs: ids(replicas.directories.offline_directories()),
@@ -510,12 +508,25 @@ impl LifecycleTask {
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => {
                 if !is_stale && !response.is_fenced {
-                    registration.has_stale_metadata.store(false, Ordering::Relaxed);
+                    self.node.registration.has_stale_metadata.store(false, Ordering::Relaxed);
                 }
                 Ok(response)
             }
             other => Err(ForwardError::Rejected(other.unwrap_or(ErrorCode::UnknownServerError))),
         }
+    }
+
+    /// Whether the broker must ask to be fenced because applying metadata has stalled. Announces a new stall.
+    fn check_for_stale_metadata(&mut self, is_starting: bool) -> bool {
+        let registration = &self.node.registration;
+        let is_stalled = self.stall.check(&self.args.replicas, &self.args.quorum);
+        let was_stalled = registration.has_stale_metadata.fetch_or(is_stalled, Ordering::Relaxed);
+        if is_stalled && !was_stalled {
+            registration.metadata_stalled.notify_one();
+        }
+
+        // After a stall, the metadata stays stale at least until it shows the fencing.
+        is_stalled || (was_stalled && !is_starting)
     }
 }
 

@@ -103,10 +103,12 @@ impl Peers {
 }
 
 impl PeerContext {
+    /// Sends messages to a peer, and connects on demand. A message that cannot be sent is dropped.
     async fn send_loop(self, to: NodeId, mut receiver: mpsc::Receiver<Bytes>) {
         let mut connection: Option<PeerConnection> = None;
         let mut backoff = BACKOFF;
         loop {
+            // Watch the connection while waiting, to notice at once if the peer exits.
             let message = match &connection {
                 None => receiver.recv().await,
                 Some(open) => tokio::select! {
@@ -116,8 +118,7 @@ impl PeerContext {
                         connection = self.reconnect_or_report_exit(to).await;
                         if connection.is_some() {
                             // Back off, so that a peer that keeps closing idle connections causes no busy loop.
-                            tokio::time::sleep(backoff).await;
-                            backoff = (backoff * 2).min(BACKOFF_MAX);
+                            back_off(&mut backoff).await;
                         }
                         continue;
                     }
@@ -139,8 +140,7 @@ impl PeerContext {
                         }
                         Err(error) => {
                             connection = self.handle_connect_error(to, &error, backoff).await;
-                            tokio::time::sleep(backoff).await;
-                            backoff = (backoff * 2).min(BACKOFF_MAX);
+                            back_off(&mut backoff).await;
                             // Messages queued during the backoff are stale.
                             while receiver.try_recv().is_ok() {}
                             continue;
@@ -220,6 +220,12 @@ impl PeerContext {
         let _ = self.commands.send(Command::PeerExited(peer));
         None
     }
+}
+
+/// Sleeps for `backoff`, and doubles it for the next time.
+async fn back_off(backoff: &mut Duration) {
+    tokio::time::sleep(*backoff).await;
+    *backoff = (*backoff * 2).min(BACKOFF_MAX);
 }
 
 /// Why the TCP connection could not be opened; `None` for other errors.

@@ -267,8 +267,12 @@ impl QuorumDriver {
                 Event::Command(command) => {
                     self.handle_command(command);
                     // Commands that arrived in the meantime share one batch, write and fsync.
-                    let queued = inbox.try_iter().take(MAX_COMMANDS_PER_BATCH);
-                    let count = queued.map(|command| self.handle_command(command)).count();
+                    let mut count = 0;
+                    for command in inbox.try_iter().take(MAX_COMMANDS_PER_BATCH) {
+                        self.handle_command(command);
+                        count += 1;
+                    }
+
                     // More commands may arrive during every fsync, so timers cannot wait for an idle moment. They do
                     // wait for a backlog, which may hold heartbeats.
                     if count < MAX_COMMANDS_PER_BATCH {

@@ -203,6 +203,7 @@ impl Forwarder {
         self.with_own_connection("slow").forward_with_timeout(envelope, timeout).await
     }
 
+    /// Retries until `timeout` while the controller is unreachable or not active.
     async fn forward_with_timeout(
         &self,
         envelope: &EnvelopeRequest,
@@ -212,16 +213,17 @@ impl Forwarder {
         let attempts = async {
             loop {
                 let error = match self.send(envelope).await {
-                    Ok(response) => match ErrorCode::from_code(response.error_code) {
-                        Some(ErrorCode::None) => {
-                            return Ok(response.response_data.unwrap_or_default());
+                    Ok(response) => {
+                        let code = ErrorCode::from_code(response.error_code)
+                            .unwrap_or(ErrorCode::UnknownServerError);
+                        match code {
+                            ErrorCode::None => {
+                                return Ok(response.response_data.unwrap_or_default());
+                            }
+                            ErrorCode::NotController => ForwardError::Rejected(code),
+                            _ => return Err(ForwardError::Rejected(code)),
                         }
-                        Some(code @ ErrorCode::NotController) => ForwardError::Rejected(code),
-                        other => {
-                            let code = other.unwrap_or(ErrorCode::UnknownServerError);
-                            return Err(ForwardError::Rejected(code));
-                        }
-                    },
+                    }
                     Err(error) => error,
                 };
                 last_error = Some(Box::new(error));

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use ottla_config::BrokerConfig;
 use ottla_log::{
     Checkpoint, CompactionError, CompactionJob, CompactionStats, FsStorage, LogError, MapSettings,
     OffsetMap, ReadError, Shortage, Storage, ThrottleFn,
@@ -69,6 +70,13 @@ struct LogToClean<S: Storage> {
     delay: Duration,
     /// Number of logs that are due for compaction, including this one.
     due: usize,
+}
+
+/// A log that is due for compaction.
+struct DueLog<S: Storage> {
+    partition: Arc<Partition<S>>,
+    retry_time: Option<MonoTime>,
+    dirty_ratio: f64,
 }
 
 impl<S: Storage> Cleaner<S> {
@@ -157,18 +165,19 @@ impl<S: Storage> Cleaner<S> {
             if cleanable.is_due(partition.min_cleanable_dirty_ratio())
                 && self.has_space_for(&partition)
             {
-                due.push((self.retry_time(&partition), cleanable.ratio(), partition));
+                let retry_time = self.retry_time(&partition);
+                due.push(DueLog { partition, retry_time, dirty_ratio: cleanable.ratio() });
             }
         }
         self.max_dirty_ratio.store(max_dirty_ratio.to_bits(), Ordering::Release);
 
         // Logs that have run out of space come last and take turns, so that they starve no other log.
-        due.sort_by(|(retry_a, ratio_a, _), (retry_b, ratio_b, _)| {
-            retry_a.cmp(retry_b).then(ratio_b.total_cmp(ratio_a))
+        due.sort_by(|a, b| {
+            a.retry_time.cmp(&b.retry_time).then(b.dirty_ratio.total_cmp(&a.dirty_ratio))
         });
         let count = due.len();
-        let mut claimed = due.into_iter().filter_map(|(.., found)| found.claim_for_compaction());
-        claimed.next().map(|claimed| LogToClean { claimed, delay, due: count })
+        let claimed = due.into_iter().find_map(|log| log.partition.claim_for_compaction())?;
+        Some(LogToClean { claimed, delay, due: count })
     }
 
     fn has_space_for(&self, partition: &Partition<S>) -> bool {
@@ -315,30 +324,18 @@ fn compact<S: Storage>(
     }
 
     let config = cleaner.node.config.load();
-    let limits = &config.cleaner;
-    let threads = u64::from(limits.threads.max(1));
-    let per_thread = |bytes: u64| usize::try_from(bytes / threads).unwrap_or(usize::MAX);
-    job.set_buffer(per_thread(limits.io_buffer_bytes) / 2);
-
-    let seed = u64::from_be_bytes(ottla_sys::random_bytes());
-    let settings =
-        MapSettings { memory: per_thread(limits.dedupe_bytes), load: limits.load_factor, seed };
-    let mut map = job.offset_map(settings);
+    let mut map = allocate_buffers(&mut job, &config);
 
     // Compaction may be the only way to free space, so it runs on a full disk too, as long as it needs little.
-    let mut is_limited = partition.is_low_on_space();
-    if is_limited {
+    let mut space = PassSpace::Ample;
+    if partition.is_low_on_space() {
+        space = PassSpace::Limited;
         job.limit_extra_space(partition.scratch_bytes());
     }
 
-    // Abort any other pass before it uses up the free space that producers need.
-    let mut is_aborted_for_space = false;
     let mut pace = |bytes| {
-        let is_low = partition.is_low_on_space();
-        // Producers resume once the pass has freed enough.
-        is_limited &= is_low;
-        is_aborted_for_space = is_low && !is_limited;
-        if is_aborted_for_space || !cleaner.wait_for_throttle(bytes) {
+        space = space.next(partition.is_low_on_space());
+        if space == PassSpace::Exhausted || !cleaner.wait_for_throttle(bytes) {
             ControlFlow::Break(())
         } else {
             ControlFlow::Continue(())
@@ -346,10 +343,10 @@ fn compact<S: Storage>(
     };
     let replaced = replace_segments(cleaner, partition, &mut job, &mut map, &mut pace);
 
-    if is_aborted_for_space {
+    if space == PassSpace::Exhausted {
         return Err(CompactionError::Write(io::ErrorKind::StorageFull.into()));
     }
-    if is_limited && matches!(replaced, Err(CompactionError::Write(_))) {
+    if space == PassSpace::Limited && matches!(replaced, Err(CompactionError::Write(_))) {
         cleaner.wait_for_space(partition);
     }
     replaced?;
@@ -357,6 +354,39 @@ fn compact<S: Storage>(
     partition.record_cleaned_offset(&job);
     cleaner.directories.write_checkpoint(Checkpoint::CleanerOffsets, partition.dir_index());
     Ok(job.stats())
+}
+
+/// Gives the job one thread's share of the cleaner's I/O buffer, and returns its share of the offset map.
+fn allocate_buffers<S: Storage>(job: &mut CompactionJob<S>, config: &BrokerConfig) -> OffsetMap {
+    let limits = &config.cleaner;
+    let threads = u64::from(limits.threads.max(1));
+    let per_thread = |bytes: u64| usize::try_from(bytes / threads).unwrap_or(usize::MAX);
+    job.set_buffer(per_thread(limits.io_buffer_bytes) / 2);
+
+    let seed = u64::from_be_bytes(ottla_sys::random_bytes());
+    let memory = per_thread(limits.dedupe_bytes);
+    job.offset_map(MapSettings { memory, load: limits.load_factor, seed })
+}
+
+/// The free space on the disk, as it affects a compaction pass.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PassSpace {
+    Ample,
+    /// The disk has been low on space since the pass began, so the pass limits its extra space.
+    Limited,
+    /// The disk has become low on space during the pass, which must stop before it uses up what producers need.
+    Exhausted,
+}
+
+impl PassSpace {
+    fn next(self, is_low_on_space: bool) -> Self {
+        match self {
+            // Producers resume once a limited pass has freed enough, so it becomes an ordinary pass.
+            _ if !is_low_on_space => Self::Ample,
+            Self::Limited => Self::Limited,
+            Self::Ample | Self::Exhausted => Self::Exhausted,
+        }
+    }
 }
 
 /// Whether all replicas are in sync, including those that a reassignment is adding.

@@ -192,8 +192,13 @@ impl<S: Storage> LogDirectories<S> {
         };
         let mut opened: Vec<DataDir<S>> = Vec::new();
         for (dir_index, found) in dirs.into_iter().enumerate() {
-            let dir = DataDir::new(dir_index, found, &setup);
-            opened.push(dir.inspect_err(|_| opened.iter().for_each(|dir| dir.handle.close()))?);
+            match DataDir::new(dir_index, found, &setup) {
+                Ok(dir) => opened.push(dir),
+                Err(error) => {
+                    opened.iter().for_each(|dir| dir.handle.close());
+                    return Err(error);
+                }
+            }
         }
 
         DataDir::adopt_moved_logs(&opened);

@@ -118,7 +118,8 @@ impl<S: Storage> FetcherTask<S> {
 
             // An idle replica must not stay here after a move, because its next append could block on another disk.
             let moves = self.directories.completed_moves();
-            if std::mem::replace(&mut known_moves, moves) != moves {
+            if moves != known_moves {
+                known_moves = moves;
                 self.hand_over_moved(self.partitions.values());
                 continue;
             }
@@ -147,24 +148,33 @@ impl<S: Storage> FetcherTask<S> {
 
             let request = self.build_request(&plan);
             let Some(response) = self.fetch_unless_outdated(&request).await else { continue };
-            match response {
-                Ok(response) if response.error_code != 0 => {
-                    let code = ErrorCode::from_code(response.error_code);
-                    tracing::debug!(leader = %self.leader, ?code, "fetch response has an error; resetting the fetch session");
-                    self.restart_after_backoff().await;
+            self.handle_fetch_result(response, now).await;
+        }
+    }
+
+    async fn handle_fetch_result(
+        &mut self,
+        result: Result<FetchResponse, ClientError>,
+        started: MonoTime,
+    ) {
+        match result {
+            Ok(response) if response.error_code != 0 => {
+                let code = ErrorCode::from_code(response.error_code);
+                tracing::debug!(leader = %self.leader, ?code, "fetch response has an error; resetting the fetch session");
+                self.restart_after_backoff().await;
+            }
+            Ok(response) => {
+                if self.failures > 0 {
+                    self.failures = 0;
+                    *self.metrics.lasting_error.lock() = None;
                 }
-                Ok(response) => {
-                    if std::mem::take(&mut self.failures) > 0 {
-                        *self.metrics.lasting_error.lock() = None;
-                    }
-                    self.process_response(response, self.node.clock.now().since(now)).await;
-                }
-                Err(error) => {
-                    self.report_failure(&error, self.node.clock.now().since(now));
-                    self.link.close();
-                    self.leader_ignores_read_ahead = false;
-                    self.restart_after_backoff().await;
-                }
+                self.process_response(response, self.node.clock.now().since(started)).await;
+            }
+            Err(error) => {
+                self.report_failure(&error, self.node.clock.now().since(started));
+                self.link.close();
+                self.leader_ignores_read_ahead = false;
+                self.restart_after_backoff().await;
             }
         }
     }
@@ -317,14 +327,14 @@ impl<S: Storage> FetcherTask<S> {
         });
 
         // A delayed fetch would also delay the acknowledgement of the records that are being synced.
-        let max_wait = self.read_ahead.is_empty().then_some(replication.fetch_wait_max);
+        let max_wait =
+            if self.read_ahead.is_empty() { replication.fetch_wait_max } else { Duration::ZERO };
         FetchRequest {
             replica_state: ReplicaState {
                 replica_id: self.node.id().to_wire(),
                 replica_epoch: self.node.registration.raw_epoch(),
             },
-            max_wait_ms: i32::try_from(max_wait.unwrap_or_default().as_millis())
-                .unwrap_or(i32::MAX),
+            max_wait_ms: i32::try_from(max_wait.as_millis()).unwrap_or(i32::MAX),
             min_bytes: saturate_i32(replication.fetch_bytes_min),
             max_bytes: saturate_i32(replication.fetch_response_bytes_max),
             session_id: plan.session_id,
@@ -338,7 +348,7 @@ impl<S: Storage> FetcherTask<S> {
     /// Appends a fetch response to the logs and, unless the next fetch reads ahead, waits until the records are durable.
     async fn process_response(&mut self, response: FetchResponse, fetch_time: Duration) {
         self.core.advance_session(response.session_id);
-        let reads_ahead = self.should_read_ahead(&response, fetch_time);
+        let may_read_ahead = self.should_read_ahead(&response, fetch_time);
         let FollowUps {
             mut reads_ahead,
             mut to_sync,
@@ -347,7 +357,7 @@ impl<S: Storage> FetcherTask<S> {
             to_restart,
             compacted,
             pending,
-        } = self.append_response(response, reads_ahead);
+        } = self.append_response(response, may_read_ahead);
 
         reads_ahead &= pending.is_empty() && compacted.is_empty();
         if !pending.is_empty() {
@@ -386,15 +396,16 @@ impl<S: Storage> FetcherTask<S> {
                 let Some(index) = PartitionIndex::from_wire(data.partition_index) else { continue };
                 let key = (TopicId(topic.topic_id), index);
                 let Some(partition) = self.partitions.get(&key).cloned() else { continue };
-                let Some(sent) = self.core.last_sent_position(key) else { continue };
+                let Some(acknowledged) = self.core.last_sent_position(key) else { continue };
 
+                // A fetch that reads ahead returns the records from its read position instead.
                 let read_position = self.read_ahead.read_position(key);
                 if read_position.is_some_and(|from| !self.continues_read_ahead(&data, &from)) {
                     next.reads_ahead = false;
                     continue;
                 }
 
-                let sent = read_position.unwrap_or(sent);
+                let sent = read_position.unwrap_or(acknowledged);
                 match self.process_partition(key, &partition, &sent, data) {
                     FetchOutcome::Nothing => {}
                     FetchOutcome::Appended if next.reads_ahead && partition.start_sync() => {

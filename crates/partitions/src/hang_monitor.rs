@@ -43,12 +43,14 @@ impl<S: Storage> HangMonitor<S> {
     /// Updates which directories are hung, and retries what was deferred because of a stuck lock.
     pub fn check(&mut self) {
         let ReplicaManager { node, partitions, directories, isr_changes, .. } = &*self.replicas;
+        // An operation that was already running at the last check is one interval older now.
         let previous = std::mem::take(&mut self.ages);
         let mut observe = |operation| {
             let age = previous.get(&operation).map(|age| *age + HANG_CHECK_INTERVAL);
             *self.ages.entry(operation).or_insert_with(|| age.unwrap_or_default())
         };
 
+        // For each directory, the age of its oldest sync or held lock.
         let mut longest: Vec<Duration> = Vec::new();
         for (dir_index, oldest) in directories.oldest_syncs().enumerate() {
             let age = oldest.map(|number| observe(Operation::Sync { dir_index, number }));
@@ -72,7 +74,9 @@ impl<S: Storage> HangMonitor<S> {
         }
 
         for (dir_index, age) in longest.into_iter().enumerate() {
-            directories.set_responsiveness(dir_index, !age.is_zero(), self.timeout <= age);
+            let is_slow = !age.is_zero();
+            let is_hung = age >= self.timeout;
+            directories.set_responsiveness(dir_index, is_slow, is_hung);
         }
 
         if directories.hung_paths().next().is_some() {

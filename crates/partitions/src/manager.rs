@@ -183,7 +183,7 @@ impl<S: Storage> ReplicaManager<S> {
 
         let local_node = self.node.id();
         let mut missing = Vec::new();
-        let mut leaderless = false;
+        let mut awaits_election = false;
         for changed in &delta.partitions {
             let id = (changed.topic.id, changed.partition);
             let Some(state) =
@@ -194,7 +194,7 @@ impl<S: Storage> ReplicaManager<S> {
             };
 
             self.directories.update_leaderless(id, Some(state));
-            leaderless |= state.leader.is_none()
+            awaits_election |= state.leader.is_none()
                 && (state.replicas.len() > 1 || !state.has_eligible_replica());
             match self.partitions.by_id(id) {
                 Some(partition) => {
@@ -213,7 +213,8 @@ impl<S: Storage> ReplicaManager<S> {
         self.directories.on_metadata_applied(delta, image);
         self.directories.report_possible_data_loss(delta);
         self.notify_of_inactive_brokers(delta, image);
-        if leaderless {
+        // The heartbeat reports the logs that the controller compares to elect a leader.
+        if awaits_election {
             self.directories.heartbeat_soon.notify_one();
         }
     }
@@ -274,6 +275,7 @@ impl<S: Storage> ReplicaManager<S> {
         );
         self.set_replication(partition, &replication, state);
 
+        // `continue_repair` may end the wait, so check both before and after it.
         let awaited_repair = self.directories.awaits_repair(partition.id(), state);
         self.directories.continue_repair(partition, state);
         self.directories.reconcile_directory_with_image(partition, state, image);

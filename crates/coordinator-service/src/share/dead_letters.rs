@@ -14,7 +14,9 @@ use ottla_metrics::{label, table};
 use ottla_protocol::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use ottla_protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::{CreateTopicsRequest, ProduceRequest};
-use ottla_record::{BatchBuilder, Batches, Compression, DecompressLimits, NewRecord, Record};
+use ottla_record::{
+    Batch, BatchBuilder, Batches, Compression, DecompressLimits, NewRecord, Record,
+};
 use ottla_share::DeadLetters;
 use ottla_types::{ErrorCode, NodeId, Offset, PartitionIndex, Timestamp, TopicId};
 
@@ -67,9 +69,7 @@ pub(super) async fn write(
         Err(failure) => (Err(failure), pending_end),
     };
 
-    let ranges =
-        pending.iter().map(|letters| &letters.records.offsets).filter(|range| range.start < end);
-    let records = ranges.map(|range| range.end.min(end).since(range.start)).sum();
+    let records = count_below(pending, end);
     match result {
         Ok(()) => meter(&table::DEAD_LETTERS).mark(records),
         Err(WriteFailure::Retriable) => return None,
@@ -82,6 +82,15 @@ pub(super) async fn write(
     }
 
     Some(end)
+}
+
+/// The number of dead letters with an offset below `end`.
+fn count_below(pending: &[DeadLetters], end: Offset) -> u64 {
+    let ranges = pending.iter().map(|letters| &letters.records.offsets);
+    ranges
+        .filter(|range| range.start < end)
+        .map(|range| range.end.min(end).since(range.start))
+        .sum()
 }
 
 struct PreparedBatch {
@@ -139,36 +148,31 @@ async fn resolve_destination(
     }
 
     let Some(topic) = image.topic(name) else {
-        return match broker.shares.creates_dead_letter_topics {
-            true => Err(create_topic(manager, name).await),
-            false => {
-                fail(format!("topic {name} does not exist; create it with {ENABLE_CONFIG}=true"))
-            }
-        };
+        if broker.shares.creates_dead_letter_topics {
+            return Err(create_topic(manager, name).await);
+        }
+        return fail(format!("topic {name} does not exist; create it with {ENABLE_CONFIG}=true"));
     };
     if !is_enabled(ConfigKind::Topic, name, ENABLE_CONFIG) {
         return fail(format!("topic {name} must have {ENABLE_CONFIG}=true"));
     }
 
-    let partitions = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
-    let partition = PartitionIndex(
-        handle.key.partition.0.checked_rem(partitions).ok_or(WriteFailure::Retriable)?,
-    );
-    let topic_max = config_value(&image, ConfigKind::Topic, name, "max.message.bytes")
-        .and_then(|it| it.parse().ok());
+    let partition_count = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
+    let index = handle.key.partition.0.checked_rem(partition_count);
+    let partition = PartitionIndex(index.ok_or(WriteFailure::Retriable)?);
+    let leader = topic.partitions.get(&partition).and_then(|state| state.leader);
+
+    let topic_max_bytes = config_value(&image, ConfigKind::Topic, name, "max.message.bytes")
+        .and_then(|text| text.parse().ok());
+    let default_max_bytes =
+        usize::try_from(broker.topic_defaults.message_bytes_max).unwrap_or(usize::MAX);
 
     Ok(Destination {
         name: Str::from(name),
         id: topic.id,
         partition,
-        leader: topic
-            .partitions
-            .get(&partition)
-            .and_then(|it| it.leader)
-            .ok_or(WriteFailure::Retriable)?,
-        max_bytes: topic_max.unwrap_or_else(|| {
-            usize::try_from(broker.topic_defaults.message_bytes_max).unwrap_or(usize::MAX)
-        }),
+        leader: leader.ok_or(WriteFailure::Retriable)?,
+        max_bytes: topic_max_bytes.unwrap_or(default_max_bytes),
         copy_records: is_enabled(ConfigKind::Group, group, COPY_RECORD_CONFIG),
     })
 }
@@ -213,8 +217,9 @@ fn build_batch(
     let mut source = SourceReader::default();
     let partition = handle.key.partition.to_string();
 
-    let offsets = pending.iter().flat_map(|it| {
-        (it.records.offsets.start.0..it.records.offsets.end.0).map(move |at| (Offset(at), it))
+    let offsets = pending.iter().flat_map(|letters| {
+        let range = &letters.records.offsets;
+        (range.start.0..range.end.0).map(move |offset| (Offset(offset), letters))
     });
     for (offset, letters) in offsets {
         let at = offset.to_string();
@@ -235,14 +240,17 @@ fn build_batch(
         .map(|(key, value)| (key.as_bytes(), Some(value.as_bytes())));
 
         let original = if target.copy_records { source.read_record(handle, offset)? } else { None };
-        let (key, value) =
-            original.map_or((None, None), |it| (it.key.as_deref(), it.value.as_deref()));
+        let key = original.and_then(|record| record.key.as_deref());
+        let value = original.and_then(|record| record.value.as_deref());
         let mut letter = NewRecord { timestamp: now, key, value, headers: &headers };
 
-        if target.max_bytes < builder.uncompressed_len() + letter.encoded_len(builder.count(), 0) {
+        let timestamp_delta = 0;
+        let letter_len = letter.encoded_len(builder.count(), timestamp_delta);
+        if builder.uncompressed_len() + letter_len > target.max_bytes {
             if builder.count() > 0 {
                 break;
             }
+            // It does not fit even into an empty batch.
             letter.key = None;
             letter.value = None;
         }
@@ -251,7 +259,8 @@ fn build_batch(
         end = offset.next();
     }
 
-    Ok((builder.build().map_err(|error| WriteFailure::Permanent(error.to_string()))?, end))
+    let batch = builder.build().map_err(|error| WriteFailure::Permanent(error.to_string()))?;
+    Ok((batch, end))
 }
 
 /// Reads source records. Caches the decoded records of one batch, and the raw bytes of the last log read.
@@ -270,18 +279,7 @@ impl SourceReader {
         offset: Offset,
     ) -> Result<Option<&Record>, WriteFailure> {
         if self.end <= offset {
-            let find = |bytes: &Bytes| {
-                Batches::new(bytes.clone()).flatten().find(|it| offset < it.header().next_offset())
-            };
-            let mut found = find(&self.bytes);
-            if found.is_none() {
-                self.bytes = handle
-                    .partition
-                    .read_committed_bytes(offset, READ_BYTES)
-                    .map_err(|_| WriteFailure::Retriable)?;
-                found = find(&self.bytes);
-            }
-            let Some(batch) = found else { return Ok(None) };
+            let Some(batch) = self.find_batch(handle, offset)? else { return Ok(None) };
             self.end = batch.header().next_offset();
             self.records = batch
                 .records(&DecompressLimits::default())
@@ -290,11 +288,28 @@ impl SourceReader {
                 .map_while(Result::ok)
                 .collect();
         }
-        Ok(self
-            .records
-            .binary_search_by_key(&offset, |it| it.offset)
-            .ok()
-            .and_then(|at| self.records.get(at)))
+        let index = self.records.binary_search_by_key(&offset, |record| record.offset).ok();
+        Ok(index.and_then(|index| self.records.get(index)))
+    }
+
+    /// The first batch that ends after `offset`. Reads the log only if the cached bytes have none.
+    fn find_batch(
+        &mut self,
+        handle: &SharePartitionHandle,
+        offset: Offset,
+    ) -> Result<Option<Batch>, WriteFailure> {
+        let find_in = |bytes: &Bytes| {
+            Batches::new(bytes.clone())
+                .flatten()
+                .find(|batch| offset < batch.header().next_offset())
+        };
+        if let Some(batch) = find_in(&self.bytes) {
+            return Ok(Some(batch));
+        }
+
+        let read = handle.partition.read_committed_bytes(offset, READ_BYTES);
+        self.bytes = read.map_err(|_| WriteFailure::Retriable)?;
+        Ok(find_in(&self.bytes))
     }
 }
 

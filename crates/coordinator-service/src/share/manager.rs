@@ -18,6 +18,7 @@ use ottla_types::ErrorCode;
 use parking_lot::Mutex;
 
 use super::meters::{ShareGroupMeters, ShareMeters};
+use super::share_partition::ANY_LEADER_EPOCH;
 use super::task::REVALIDATION_INTERVAL;
 use super::{SharePartitionHandle, ShareSessions, ShareStore, TopicIdPartition, group_configs};
 
@@ -237,16 +238,16 @@ impl SharePartitionManager {
 
         // The map is not locked meanwhile, because this may wait for a hung disk. If the epoch becomes stale, the next
         // change of leader unloads the share-partition.
-        let hosted = self.replicas.partitions.find(Some(partition_id.0), "");
-        let partition = self.replicas.partition_or_error(
-            hosted.as_ref(),
-            Some(partition_id.0),
-            "",
-            partition_id.1,
-        )?;
-        let epoch = partition
-            .list_offset(OffsetSpec::Latest, FetchIsolation::LogEnd, -1)?
-            .and_then(|end| end.epoch);
+        let (topic_id, index) = partition_id;
+        let no_name = "";
+        let hosted = self.replicas.partitions.find(Some(topic_id), no_name);
+        let partition =
+            self.replicas.partition_or_error(hosted.as_ref(), Some(topic_id), no_name, index)?;
+
+        // The lookup fails unless this broker is the leader, and reports the current leader epoch.
+        let log_end =
+            partition.list_offset(OffsetSpec::Latest, FetchIsolation::LogEnd, ANY_LEADER_EPOCH)?;
+        let epoch = log_end.and_then(|end| end.epoch);
 
         if !load_if_missing {
             let text = "this broker has not delivered any records from the partition since becoming its leader";
@@ -255,7 +256,7 @@ impl SharePartitionManager {
 
         let key = ShareKey {
             group: group.clone(),
-            topic: partition_id.0,
+            topic: topic_id,
             partition: partition.topic_partition().partition,
         };
         let start = || SharePartitionHandle::start(self, key, partition, epoch.unwrap_or_default());

@@ -19,6 +19,9 @@ pub(super) async fn call(
     key: &ShareKey,
     operation: StateRequest,
 ) -> Result<PersistedState, Rejection> {
+    /// The wire value of an absent epoch or count.
+    const ABSENT: i32 = -1;
+
     /// Sends one RPC and evaluates to the partition's result; returns early on an error.
     macro_rules! exchange {
         ($request:ident, $module:ident :: $topic:ident, $partition:expr) => {{
@@ -37,8 +40,7 @@ pub(super) async fn call(
     }
 
     let partition = key.partition.to_wire();
-    let mut stored = PersistedState::default();
-    let epoch = |epoch: Option<StateEpoch>| epoch.map_or(-1, |epoch| epoch.0);
+    let epoch = |epoch: Option<StateEpoch>| epoch.map_or(ABSENT, |epoch| epoch.0);
 
     match operation {
         StateRequest::Initialize(state_epoch, start) => {
@@ -46,6 +48,7 @@ pub(super) async fn call(
             let start_offset = Offset::option_to_wire(start);
             let data = initialize::PartitionData { partition, state_epoch, start_offset };
             exchange!(InitializeShareGroupStateRequest, initialize::InitializeStateData, data);
+            Ok(PersistedState::default())
         }
         StateRequest::Read(leader) => {
             let data = read::PartitionData {
@@ -56,37 +59,37 @@ pub(super) async fn call(
             let batches = result.state_batches.iter();
             let batches = batches
                 .map(|it| (it.first_offset, it.last_offset, it.delivery_state, it.delivery_count));
-            stored.state_epoch = StateEpoch(result.state_epoch);
-            stored.records = Update::from_wire(result.start_offset, -1, batches);
+            Ok(PersistedState {
+                state_epoch: StateEpoch(result.state_epoch),
+                records: Update::from_wire(result.start_offset, ABSENT, batches),
+                ..PersistedState::default()
+            })
         }
         StateRequest::Summarize => {
-            let data = summary::PartitionData { partition, leader_epoch: -1 };
+            let data = summary::PartitionData { partition, leader_epoch: ABSENT };
             let result =
                 exchange!(ReadShareGroupStateSummaryRequest, summary::ReadStateSummaryData, data);
-            stored = PersistedState {
+            Ok(PersistedState {
                 state_epoch: StateEpoch(result.state_epoch),
                 leader_epoch: LeaderEpoch::from_wire(result.leader_epoch).unwrap_or_default(),
                 records: Update::from_wire(
                     result.start_offset,
                     result.delivery_complete_count,
-                    [].into_iter(),
+                    std::iter::empty(),
                 ),
-            };
+            })
         }
         StateRequest::Write(state_epoch, leader, update) => {
             let data = write_request_data(partition, epoch(state_epoch), leader, &update);
             exchange!(WriteShareGroupStateRequest, write::WriteStateData, data);
+            Ok(PersistedState::default())
         }
         StateRequest::Delete => {
-            exchange!(
-                DeleteShareGroupStateRequest,
-                delete::DeleteStateData,
-                delete::PartitionData { partition }
-            );
+            let data = delete::PartitionData { partition };
+            exchange!(DeleteShareGroupStateRequest, delete::DeleteStateData, data);
+            Ok(PersistedState::default())
         }
     }
-
-    Ok(stored)
 }
 
 fn write_request_data(

@@ -21,6 +21,9 @@ use super::meters::{ShareGroupMeters, SharePartitionMeters};
 use super::{SharePartitionManager, task};
 use crate::error_code::share_rejection;
 
+/// Makes an offset lookup skip its check of the leader epoch.
+pub(super) const ANY_LEADER_EPOCH: i32 = -1;
+
 /// One share group's view of a partition that this broker leads.
 pub struct SharePartitionHandle {
     /// The partition.
@@ -202,64 +205,74 @@ impl SharePartitionHandle {
         let mut state = self.state.lock();
         let Some(core) = state.active_partition()? else { return Ok(Delivery::default()) };
         let rules = share_partition_config(request.config);
-        let before = (core.poll_timeout(), core.has_unsaved());
-        let read = |range| {
-            self.partition.read_offset_range(
-                range,
-                request.max_bytes,
-                fetch_isolation(request.config),
-                buffers,
-            )
-        };
+        let timeout_before = core.poll_timeout();
+        let had_unsaved = core.has_unsaved();
 
-        let mut delivery = Delivery::default();
         let locked_at = Instant::now();
-        // A round that finds only undeliverable offsets skips them and reads again. If all rounds do, the delivery is
-        // empty; the background task wakes the fetch once it has persisted the skipped offsets.
-        for _ in 0..MAX_READ_ROUNDS {
-            let Some(range) = core.range_to_read(&rules, request.max_records) else { break };
-            let slice = read(range.clone())?;
-            core.advance_to_log_start(slice.log_start);
-            slice.absent.iter().for_each(|absent| core.archive_undeliverable(absent.clone()));
+        let delivery = self.read_and_acquire(core, now, &rules, request, buffers)?;
 
-            let is_short = slice.end < range.end && slice.records.len() < request.min_bytes;
-            if !is_short && !slice.records.is_empty() {
-                delivery.acquired = core.acquire(
-                    now,
-                    &rules,
-                    request.member,
-                    request.mode,
-                    range.clone(),
-                    slice.end,
-                );
-            }
-
-            if let Some((first, last)) = delivery.acquired.first().zip(delivery.acquired.last()) {
-                // `acquire` may take fewer records than were read, if they have been redelivered repeatedly. In that
-                // case, reread only the batches that contain the acquired records.
-                let acquired_fewer = last.offsets.end < slice.end.min(range.end);
-                let reread = if acquired_fewer {
-                    read(first.offsets.start..last.offsets.end).ok()
-                } else {
-                    None
-                };
-                delivery.records =
-                    reread.filter(|reread| last.offsets.end <= reread.end).unwrap_or(slice).records;
-                break;
-            }
-
-            if slice.absent.is_empty() && slice.log_start <= range.start {
-                break;
-            }
-        }
-
-        if before != (core.poll_timeout(), core.has_unsaved()) {
+        // The background task expires locks and persists changes.
+        if core.poll_timeout() != timeout_before || core.has_unsaved() != had_unsaved {
             self.wakeup.notify_one();
         }
         if let Some(meters) = self.group_meters() {
             meters.record_delivery(locked_at, &delivery.acquired);
         }
         Ok(delivery)
+    }
+
+    /// Reads the next deliverable offsets from the log, and acquires them.
+    ///
+    /// A round that finds only undeliverable offsets skips them and reads again. If all rounds do, the delivery is
+    /// empty; the background task wakes the fetch once it has persisted the skipped offsets.
+    fn read_and_acquire(
+        &self,
+        core: &mut SharePartition,
+        now: MonoTime,
+        rules: &SharePartitionConfig,
+        request: &AcquireRequest<'_>,
+        buffers: &Arc<ReadBuffers>,
+    ) -> Result<Delivery, Rejection> {
+        let isolation = fetch_isolation(request.config);
+        let read =
+            |range| self.partition.read_offset_range(range, request.max_bytes, isolation, buffers);
+
+        for _ in 0..MAX_READ_ROUNDS {
+            let Some(range) = core.range_to_read(rules, request.max_records) else { break };
+            let slice = read(range.clone())?;
+            core.advance_to_log_start(slice.log_start);
+            for absent in &slice.absent {
+                core.archive_undeliverable(absent.clone());
+            }
+
+            let awaits_min_bytes = slice.end < range.end && slice.records.len() < request.min_bytes;
+            let acquired = if awaits_min_bytes || slice.records.is_empty() {
+                Vec::new()
+            } else {
+                core.acquire(now, rules, request.member, request.mode, range.clone(), slice.end)
+            };
+
+            let (Some(first), Some(last)) = (acquired.first(), acquired.last()) else {
+                let has_skipped_offsets = !slice.absent.is_empty() || slice.log_start > range.start;
+                if has_skipped_offsets {
+                    continue;
+                }
+                break;
+            };
+
+            // `acquire` may take fewer records than were read, if they have been redelivered repeatedly. In that
+            // case, reread only the batches that contain the acquired records.
+            let has_acquired_fewer = last.offsets.end < slice.end.min(range.end);
+            if has_acquired_fewer
+                && let Ok(reread) = read(first.offsets.start..last.offsets.end)
+                && reread.end >= last.offsets.end
+            {
+                return Ok(Delivery { records: reread.records, acquired });
+            }
+            return Ok(Delivery { records: slice.records, acquired });
+        }
+
+        Ok(Delivery::default())
     }
 
     /// Applies a member's acknowledgements; they take effect once the returned revision is

@@ -12,16 +12,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_config::ShareAutoOffsetReset;
-use ottla_partitions::{OffsetSpec, PendingCommits, Rejection};
+use ottla_partitions::{FetchIsolation, OffsetSpec, PendingCommits, Rejection};
 use ottla_share::{
-    DeliveryState, PersistedState, SharePartition, SharePartitionConfig, StateEpoch, StateRequest,
-    Update,
+    DeliveryState, PersistedState, Revision, SharePartition, SharePartitionConfig, StateEpoch,
+    StateRequest, Update,
 };
-use ottla_types::{ErrorCode, LeaderEpoch, Offset};
+use ottla_types::{ErrorCode, LeaderEpoch, MonoTime, Offset};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::share_partition::{Phase, fetch_isolation, share_partition_config};
+use super::share_partition::{ANY_LEADER_EPOCH, Phase, fetch_isolation, share_partition_config};
 use super::store::{MAX_BACKOFF, MIN_BACKOFF, is_retriable};
 use super::{SharePartitionHandle, SharePartitionManager, dead_letters};
 use crate::error_code::member_rejection;
@@ -49,6 +49,14 @@ struct SharePartitionTask {
     dead_letters_ready: Notify,
 }
 
+/// The work that a share-partition has for its task.
+struct Backlog {
+    /// The changes that the coordinator has not confirmed.
+    unsaved: Option<(Revision, Update)>,
+    /// When the next acquisition lock expires.
+    next_expiry: Option<MonoTime>,
+}
+
 /// What the share coordinator holds, unless something other than this task has changed the state.
 struct ExpectedState {
     epoch: StateEpoch,
@@ -71,6 +79,7 @@ impl ExpectedState {
 }
 
 impl SharePartitionTask {
+    /// Persists changes and expires acquisition locks, until the share-partition must be unloaded.
     async fn persist_changes(&self, mut stored: ExpectedState) -> Result<Infallible, Rejection> {
         let handle = &self.handle;
         let clock = self.manager.replicas.node.clock;
@@ -85,42 +94,54 @@ impl SharePartitionTask {
             drop(waiting);
 
             let rules = share_partition_config(&self.manager.config(&handle.key.group));
-            let (expired, unsaved, expiry) = {
-                let mut state = handle.state.lock();
-                let core = state.active_partition()?.ok_or(ErrorCode::NotLeaderOrFollower)?;
-                (
-                    core.handle_timeout(clock.now(), &rules),
-                    core.unsaved_update(),
-                    core.poll_timeout(),
-                )
-            };
-            if let Some(meters) = handle.group_meters() {
-                meters.expired_locks.mark(expired);
-            }
+            let Backlog { unsaved, next_expiry } = self.expire_locks(&rules)?;
 
             if let Some((revision, update)) = unsaved {
-                let has_dead_letters =
-                    update.batches.iter().any(|it| it.state == DeliveryState::Archiving);
                 stored.apply(&update);
-                self.call_coordinator(StateRequest::Write(
-                    Some(stored.epoch),
-                    Some(handle.epoch),
-                    update,
-                ))
-                .await?;
-                handle.with_active_partition(|core| core.mark_saved(revision));
-                if has_dead_letters {
-                    self.dead_letters_ready.notify_one();
-                }
-                handle.persisted.send_modify(|saved| saved.0 = revision);
+                self.persist(stored.epoch, revision, update).await?;
                 self.wake_if_deliverable(&rules);
             } else if self.manager.unload_if_unused(handle) {
                 return Err(ErrorCode::NotLeaderOrFollower.into());
             } else {
-                let deadline = expiry.map_or(revalidate_at, |expiry| expiry.min(revalidate_at));
+                let deadline =
+                    next_expiry.map_or(revalidate_at, |expiry| expiry.min(revalidate_at));
                 let _ = timeout(clock.time_until(deadline), handle.wakeup.notified()).await;
             }
         }
+    }
+
+    /// Expires the acquisition locks that are due, and returns the remaining work.
+    fn expire_locks(&self, rules: &SharePartitionConfig) -> Result<Backlog, Rejection> {
+        let mut state = self.handle.state.lock();
+        let core = state.active_partition()?.ok_or(ErrorCode::NotLeaderOrFollower)?;
+        let expired = core.handle_timeout(self.manager.replicas.node.clock.now(), rules);
+        let backlog = Backlog { unsaved: core.unsaved_update(), next_expiry: core.poll_timeout() };
+        drop(state);
+
+        if let Some(meters) = self.handle.group_meters() {
+            meters.expired_locks.mark(expired);
+        }
+        Ok(backlog)
+    }
+
+    /// Writes `update` to the share coordinator, and wakes the tasks that wait for `revision`.
+    async fn persist(
+        &self,
+        epoch: StateEpoch,
+        revision: Revision,
+        update: Update,
+    ) -> Result<(), Rejection> {
+        let handle = &self.handle;
+        let has_dead_letters =
+            update.batches.iter().any(|batch| batch.state == DeliveryState::Archiving);
+        self.call_coordinator(StateRequest::Write(Some(epoch), Some(handle.epoch), update)).await?;
+
+        handle.with_active_partition(|core| core.mark_saved(revision));
+        if has_dead_letters {
+            self.dead_letters_ready.notify_one();
+        }
+        handle.persisted.send_modify(|(persisted, _)| *persisted = revision);
+        Ok(())
     }
 
     async fn unload_if_stale(&self, expected: &ExpectedState) {
@@ -188,14 +209,16 @@ impl SharePartitionTask {
 
         self.manager.register_group_meters(handle);
         let mut state = handle.state.lock();
+        // Fails if the share-partition was closed while it was loading.
         state.active_partition()?;
         state.phase = Phase::Active(SharePartition::new(start, &records.batches));
         state.wake_waiters();
+        // Wakes the receivers without changing the value.
         handle.persisted.send_modify(|_| {});
-        self.manager
-            .meters
-            .load_time
-            .record(u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX));
+
+        let load_time_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
+        self.manager.meters.load_time.record(load_time_ms);
+
         let mut stored = ExpectedState { epoch: state_epoch, start, end: start };
         stored.apply(&records);
         Ok(stored)
@@ -292,22 +315,30 @@ impl SharePartitionTask {
             pending.wait().await;
         }
 
-        let find = |seek| {
-            Ok(self
-                .handle
-                .partition
-                .list_offset(seek, fetch_isolation(&config), -1)?
-                .and_then(|it| it.offset))
-        };
         loop {
-            match find(seek)
-                .and_then(|found| found.map_or_else(|| find(OffsetSpec::Latest), |at| Ok(Some(at))))
-            {
+            match self.offset_or_latest(seek, fetch_isolation(&config)) {
+                Ok(offset) => return Ok(offset),
                 // A new leader does not know the high watermark yet.
                 Err(ErrorCode::OffsetNotAvailable) => self.back_off(MAX_BACKOFF).await?,
-                found => return Ok(found?.unwrap_or_default()),
+                Err(code) => return Err(code.into()),
             }
         }
+    }
+
+    /// The offset for `spec`, or the latest offset if no record matches.
+    fn offset_or_latest(
+        &self,
+        spec: OffsetSpec,
+        isolation: FetchIsolation,
+    ) -> Result<Offset, ErrorCode> {
+        let partition = &self.handle.partition;
+        let found = partition.list_offset(spec, isolation, ANY_LEADER_EPOCH)?;
+        if let Some(offset) = found.and_then(|found| found.offset) {
+            return Ok(offset);
+        }
+
+        let latest = partition.list_offset(OffsetSpec::Latest, isolation, ANY_LEADER_EPOCH)?;
+        Ok(latest.and_then(|latest| latest.offset).unwrap_or_default())
     }
 
     /// Calls the share coordinator, retrying until it succeeds or returns a non-retriable error.

@@ -90,9 +90,7 @@ pub(super) async fn run(
     mut inbox: mpsc::UnboundedReceiver<PendingMarkers>,
     without_leader: Arc<AtomicUsize>,
 ) {
-    let mut queued: BTreeMap<TargetBroker, Vec<PendingMarkers>> = BTreeMap::new();
-    let mut in_flight: BTreeMap<Channel, Instant> = BTreeMap::new();
-    let mut deliveries: JoinSet<(Channel, Vec<PendingMarkers>)> = JoinSet::new();
+    let mut dispatcher = Dispatcher::default();
     let mut overdue_checks = tokio::time::interval(OVERDUE_AFTER);
     overdue_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
@@ -102,10 +100,11 @@ pub(super) async fn run(
                 Some(pending) => vec![pending],
                 None => return,
             },
-            _ = overdue_checks.tick(), if !queued.is_empty() => Vec::new(),
-            Some(delivered) = deliveries.join_next() => match delivered {
+            // Queued markers may use a spare channel by now.
+            _ = overdue_checks.tick(), if !dispatcher.queued.is_empty() => Vec::new(),
+            Some(delivered) = dispatcher.deliveries.join_next() => match delivered {
                 Ok((channel, retries)) => {
-                    in_flight.remove(&channel);
+                    dispatcher.in_flight.remove(&channel);
                     retries
                 }
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
@@ -116,35 +115,57 @@ pub(super) async fn run(
 
         let Some(sender) = sender.upgrade() else { return };
         for pending in incoming {
-            group_by_leader(&sender.replicas.node, &pending, &mut queued);
+            group_by_leader(&sender.replicas.node, &pending, &mut dispatcher.queued);
         }
-        let leaderless = queued.get(&None).map_or(0, Vec::len);
+        let leaderless = dispatcher.queued.get(&None).map_or(0, Vec::len);
         without_leader.store(leaderless, Ordering::Relaxed);
 
-        for (target, pending) in std::mem::take(&mut queued) {
+        dispatcher.send_queued(&sender);
+    }
+}
+
+/// Assigns markers to channels, with at most one request in flight on each.
+#[derive(Default)]
+struct Dispatcher {
+    /// Each task returns its channel and the markers to retry.
+    deliveries: JoinSet<(Channel, Vec<PendingMarkers>)>,
+    /// When the request on each busy channel was sent.
+    in_flight: BTreeMap<Channel, Instant>,
+    queued: BTreeMap<TargetBroker, Vec<PendingMarkers>>,
+}
+
+impl Dispatcher {
+    /// Sends each broker's markers on its main channel if that is idle, or on spare channels if it is overdue.
+    fn send_queued(&mut self, sender: &Arc<MarkerSender>) {
+        for (target, pending) in std::mem::take(&mut self.queued) {
             let main = Channel { target, index: MAIN_CHANNEL };
-            let by_channel = match in_flight.get(&main) {
-                None => BTreeMap::from([(MAIN_CHANNEL, pending)]),
+            match self.in_flight.get(&main) {
+                None => self.send_or_queue(sender, main, pending),
                 Some(sent) if sent.elapsed() >= OVERDUE_AFTER => {
-                    group_by_spare_channel(&sender.replicas.node, &pending)
+                    for (index, pending) in group_by_spare_channel(&sender.replicas.node, &pending)
+                    {
+                        self.send_or_queue(sender, Channel { target, index }, pending);
+                    }
                 }
                 Some(_) => {
-                    queued.insert(target, pending);
-                    continue;
-                }
-            };
-
-            for (index, pending) in by_channel {
-                let channel = Channel { target, index };
-                if let Entry::Vacant(idle) = in_flight.entry(channel) {
-                    idle.insert(Instant::now());
-                    let sender = sender.clone();
-                    deliveries
-                        .spawn(async move { (channel, sender.deliver(channel, pending).await) });
-                } else {
-                    queued.entry(target).or_default().extend(pending);
+                    self.queued.insert(target, pending);
                 }
             }
+        }
+    }
+
+    fn send_or_queue(
+        &mut self,
+        sender: &Arc<MarkerSender>,
+        channel: Channel,
+        pending: Vec<PendingMarkers>,
+    ) {
+        if let Entry::Vacant(idle) = self.in_flight.entry(channel) {
+            idle.insert(Instant::now());
+            let sender = sender.clone();
+            self.deliveries.spawn(async move { (channel, sender.deliver(channel, pending).await) });
+        } else {
+            self.queued.entry(channel.target).or_default().extend(pending);
         }
     }
 }
@@ -228,32 +249,15 @@ impl MarkerSender {
         let mut markers = Vec::new();
         // Drop the markers of closed shards: the new coordinator of their transactions writes them.
         pending.retain(|pending| {
-            let epoch = pending.shard.upgrade().and_then(|shard| shard.epoch());
-            markers.extend(epoch.map(|epoch| to_wire_marker(&pending.markers, epoch.to_wire())));
-            epoch.is_some()
+            let Some(epoch) = pending.shard.upgrade().and_then(|shard| shard.epoch()) else {
+                return false;
+            };
+            markers.push(to_wire_marker(&pending.markers, epoch.to_wire()));
+            true
         });
 
-        let written = match channel.target {
-            None => None,
-            Some(_) if pending.is_empty() => None,
-            Some(node) if node == self.replicas.node.id() => {
-                Some(write_markers(&self.replicas, &self.groups, markers).await)
-            }
-            Some(node) => {
-                let request = WriteTxnMarkersRequest { markers };
-                let links = self.links.get(channel.index).expect("each channel has links");
-                match links.send(node, &request).await {
-                    Ok(response) => Some(response.markers),
-                    Err(error) => {
-                        tracing::debug!(%node, %error, "failed to send transaction markers");
-                        None
-                    }
-                }
-            }
-        };
-
         let mut results = ResultsByProducer::new();
-        for result in written.into_iter().flatten() {
+        for result in self.write(channel, markers).await {
             results.entry(result.producer_id).or_default().push(result);
         }
         retries.extend(pending.into_iter().filter_map(|pending| apply_results(pending, &results)));
@@ -262,6 +266,31 @@ impl MarkerSender {
             tokio::time::sleep(RETRY_BACKOFF).await;
         }
         retries
+    }
+
+    /// Has the channel's broker write the markers. Returns no results if there is no broker or the request fails.
+    async fn write(
+        &self,
+        channel: Channel,
+        markers: Vec<WritableTxnMarker>,
+    ) -> Vec<WritableTxnMarkerResult> {
+        let Some(node) = channel.target else { return Vec::new() };
+        if markers.is_empty() {
+            return Vec::new();
+        }
+        if node == self.replicas.node.id() {
+            return write_markers(&self.replicas, &self.groups, markers).await;
+        }
+
+        let request = WriteTxnMarkersRequest { markers };
+        let links = self.links.get(channel.index).expect("each channel has links");
+        match links.send(node, &request).await {
+            Ok(response) => response.markers,
+            Err(error) => {
+                tracing::debug!(%node, %error, "failed to send transaction markers");
+                Vec::new()
+            }
+        }
     }
 }
 

@@ -36,16 +36,18 @@ pub(super) async fn run(replicas: Arc<ReplicaManager>, forwarder: Forwarder) {
                 is_failing = false;
                 let code =
                     |assignment: &Assignment| codes.get(assignment).copied().unwrap_or_default();
-                let (accepted, rejected): (Vec<_>, Vec<_>) =
-                    assignments.into_iter().partition(|assignment| code(assignment) == 0);
+                let (accepted, rejected): (Vec<_>, Vec<_>) = assignments
+                    .into_iter()
+                    .partition(|assignment| code(assignment) == ErrorCode::None.code());
                 directories.on_assignments_accepted(&accepted);
                 // Do not retry for a replica that the controller does not know: it is deleted or about to be.
                 rejected.into_iter().filter(|assignment| is_retriable(code(assignment))).collect()
             }
             Err(error) => {
-                if !std::mem::replace(&mut is_failing, true) {
+                if !is_failing {
                     tracing::warn!(%error, "failed to assign replicas to directories; retrying");
                 }
+                is_failing = true;
                 assignments
             }
         };

@@ -190,7 +190,7 @@ impl MetadataDisk {
         let directory = log_path(root);
 
         settle_quorum_files(&storage, root)?;
-        let mut disk = read_quorum_files(&storage, root)?;
+        let mut contents = read_quorum_files(&storage, root)?;
 
         snapshot::delete_partial(&storage, &directory)?;
         let snapshots = snapshot::list(&storage, &directory)?;
@@ -206,7 +206,7 @@ impl MetadataDisk {
             replaceable_from: if clean {
                 None
             } else {
-                first_replaceable_offset(root, &disk, is_controller, snapshot_end)?
+                first_replaceable_offset(root, &contents, is_controller, snapshot_end)?
             },
             // Start the log at the oldest snapshot: a power loss may have brought back deleted segments below it.
             log_start_offset: snapshots.first().map_or(Offset::ZERO, |(id, _)| id.end),
@@ -215,18 +215,18 @@ impl MetadataDisk {
         };
         let log = open_log(&storage, root, &space, &options, snapshot_end)?;
 
-        disk.log = replay(&mut log.shared.lock(), &mut state)?;
+        contents.log = replay(&mut log.shared.lock(), &mut state)?;
         let LoadedSnapshot { image, bootstrap, control, last_timestamp } = state;
         // Check only after replay, because a later record may have downgraded a feature.
         bootstrap.check_features(&image)?;
-        disk.snapshot = newest;
-        disk.control = control;
+        contents.snapshot = newest;
+        contents.control = control;
 
-        let wal = match disk.wal {
+        let wal = match contents.wal {
             None => None,
             Some(_) => Some(open_wal(&storage, &root.join(WAL_FILE))?),
         };
-        let mut files = Self {
+        let mut disk = Self {
             storage,
             root: root.to_owned(),
             directory,
@@ -242,8 +242,8 @@ impl MetadataDisk {
             wal,
             last_timestamp,
         };
-        files.delete_snapshots_before_log()?;
-        Ok((files, disk))
+        disk.delete_snapshots_before_log()?;
+        Ok((disk, contents))
     }
 
     /// The metadata log, for other threads to read.
@@ -415,6 +415,7 @@ impl MetadataDisk {
             } else {
                 log.truncate_to(truncation_offset)?;
             }
+            // Clone it, because `modify_log` runs this closure again after a resource shortage.
             let mut state = start.clone();
             replay(log, &mut state)?;
             Ok(state)

@@ -31,11 +31,17 @@ impl QuorumHandle {
         let leader = status.leader?;
         let config = node.config.load();
         let image = node.image.load();
-        let is_first = config.listeners.controller_names.first().is_some_and(|it| it == listener);
-        let configured = config.quorum.voters.iter().find(|it| is_first && it.id == leader);
-        let registration = image.controllers().get(&leader);
-        let registered =
-            registration.and_then(|it| it.listeners.iter().find(|it| it.name == listener));
+        // The addresses of the configured voters are those of the first controller listener.
+        let is_first_listener =
+            config.listeners.controller_names.first().is_some_and(|name| name == listener);
+        let configured = if is_first_listener {
+            config.quorum.voters.iter().find(|voter| voter.id == leader)
+        } else {
+            None
+        };
+        let registered = image.controllers().get(&leader).and_then(|registration| {
+            registration.listeners.iter().find(|endpoint| endpoint.name == listener)
+        });
 
         let sources = AddressSources {
             local: &self.local_voter,

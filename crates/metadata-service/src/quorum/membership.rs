@@ -123,11 +123,13 @@ async fn warn_while_leaderless(
         controllers.wait_until_leaderless_for(NO_LEADER_WARNING_DELAY).await;
         let status = quorum.status();
         let unreachable = describe_unreachable(&node, &controllers, &status.voters).await;
+        // A leader may have appeared while the voters were being probed.
         if quorum.leader().is_some() {
             continue;
         }
 
         let leader = *greeted_leader.borrow();
+        // Without a leader, clear the obstacle only if this task has set it.
         if leader.is_some() || has_set_obstacle {
             node.registration.set_obstacle(leader.map(crate::startup_obstacle::of_silent_leader));
             has_set_obstacle = leader.is_some();
@@ -213,39 +215,51 @@ impl MembershipTask {
             tokio::time::sleep(fetch_timeout / CHECKS_PER_FETCH_TIMEOUT).await;
             let status = self.args.quorum.status();
             // Treat the leader as unknown until its address is known; its messages may arrive before its address does.
-            let has_address = |leader: &NodeId| {
-                *leader == self.local_voter.key.node
-                    || self.args.controllers.remote_address(&self.args.node, *leader).is_some()
-            };
-            let Some(leader) = status.leader.filter(has_address) else {
-                self.leaderless_checks += 1;
-                let is_voter = status.voters.is_voter(self.local_voter.key);
-                // In a mixed quorum, the quorum thread finds the leader, which may be Kafka.
-                if !status.is_mixed && (!is_voter || self.leaderless_checks > ELECTION_WAIT_CHECKS)
-                {
-                    self.discover_leader().await;
-                }
+            let Some(leader) = status.leader.filter(|leader| self.knows_address_of(*leader)) else {
+                self.check_while_leaderless(&status).await;
                 continue;
             };
+
             // What kept this node from a leader is resolved. The registration reports its own obstacles again.
-            if std::mem::take(&mut self.leaderless_checks) > 0 {
+            if self.leaderless_checks > 0 {
+                self.leaderless_checks = 0;
                 self.has_logged_obstacle = false;
                 self.args.node.registration.set_obstacle(None);
             }
             self.greeted_leader.send_replace(None);
 
-            if leader != self.local_voter.key.node
-                && self.is_from_other_recovery(leader, &status).await
-            {
+            if leader == self.local_voter.key.node {
+                continue;
+            }
+
+            if self.is_from_other_recovery(leader, &status).await {
                 return self.args.node.report_fatal(
                     "the metadata quorum was recovered twice, and this controller has followed the other recovery; stop \
                      the current leader, or run `ottla quorum recover` on it once more and then `ottla quorum rejoin` here".to_owned(),
                 );
             }
 
-            if leader != self.local_voter.key.node && !self.reconcile_voter_entry(&status).await {
+            let is_entry_accepted = self.reconcile_voter_entry(&status).await;
+            if !is_entry_accepted {
                 tokio::time::sleep(fetch_timeout).await;
             }
+        }
+    }
+
+    fn knows_address_of(&self, controller: NodeId) -> bool {
+        controller == self.local_voter.key.node
+            || self.args.controllers.remote_address(&self.args.node, controller).is_some()
+    }
+
+    /// Looks for the leader. A voter first allows some time for an election.
+    async fn check_while_leaderless(&mut self, status: &QuorumStatus) {
+        self.leaderless_checks += 1;
+        let is_voter = status.voters.is_voter(self.local_voter.key);
+        let awaits_election = is_voter && self.leaderless_checks <= ELECTION_WAIT_CHECKS;
+
+        // In a mixed quorum, the quorum thread finds the leader, which may be Kafka.
+        if !status.is_mixed && !awaits_election {
+            self.discover_leader().await;
         }
     }
 
@@ -312,7 +326,7 @@ impl MembershipTask {
 
         let leader = fetched.response.leader.filter(|leader| *leader != self.local_voter.key.node);
         let found = fetched.endpoints.into_iter().find(|(node, _)| Some(*node) == leader);
-        let Some((leader, address)) = found else {
+        let Some((leader, leader_address)) = found else {
             // This node's own response says nothing about the others.
             if !self.args.is_advertised(address) {
                 self.greeted_leader.send_replace(None);
@@ -320,8 +334,12 @@ impl MembershipTask {
             return;
         };
 
-        let message = PeerHello::new(node.cluster_id(), &self.local_voter).encode();
-        controllers.learn_address(leader, address.clone());
+        self.greet_leader(leader, leader_address).await;
+    }
+
+    async fn greet_leader(&mut self, leader: NodeId, address: HostPort) {
+        let message = PeerHello::new(self.args.node.cluster_id(), &self.local_voter).encode();
+        self.args.controllers.learn_address(leader, address.clone());
         match send_hello(&self.args.node, &address, message).await {
             Ok(open) => {
                 tracing::debug!(%leader, %address, "sent a hello message to the leader");

@@ -99,15 +99,7 @@ impl StandbyDriver {
             }
             self.publish_status();
 
-            let clock = self.parts.node.clock;
-            let retry = Some(self.retry_at).filter(|at| clock.now() < *at);
-            let deadline = retry.into_iter().chain(self.parts.survey.deadline()).min();
-            self.parts.busy.set(false);
-            let received =
-                inbox.recv_timeout(deadline.map_or(BACKOFF * 10, |at| clock.time_until(at)));
-            self.parts.busy.set(true);
-
-            match received {
+            match self.wait_for_command(inbox) {
                 Ok(Command::Stop) | Err(RecvTimeoutError::Disconnected) => {
                     return (self.parts, None);
                 }
@@ -121,6 +113,19 @@ impl StandbyDriver {
                 Err(RecvTimeoutError::Timeout) => {}
             }
         }
+    }
+
+    /// Waits for a command, at most until the next retry or probe is due.
+    fn wait_for_command(&self, inbox: &Receiver<Command>) -> Result<Command, RecvTimeoutError> {
+        let clock = self.parts.node.clock;
+        let next_retry = (clock.now() < self.retry_at).then_some(self.retry_at);
+        let deadline = [next_retry, self.parts.survey.deadline()].into_iter().flatten().min();
+
+        self.parts.busy.set(false);
+        let timeout = deadline.map_or(BACKOFF * 10, |at| clock.time_until(at));
+        let received = inbox.recv_timeout(timeout);
+        self.parts.busy.set(true);
+        received
     }
 
     fn voters(&self) -> &VoterSet {
@@ -141,13 +146,15 @@ impl StandbyDriver {
         let end = self.parts.disk.end();
         self.parts.controllers.set_leader_and_voters(self.standby.leader(), &voters);
         let inquiry = self.inquiry(InquiryKind::State);
-        self.parts.survey.poll(&voters, &inquiry, true);
+        let is_repeating = true;
+        self.parts.survey.poll(&voters, &inquiry, is_repeating);
         if self.is_fetching_snapshot || self.has_failed || self.raft_state.is_some() {
             return;
         }
 
         let step = self.parts.survey.peers(&voters).standby_step(end);
-        if std::mem::replace(&mut self.step, step) != step {
+        if step != self.step {
+            self.step = step;
             tracing::debug!(?step, "the standby controller takes its next step");
             self.in_flight = None;
             self.is_caught_up = false;
@@ -250,6 +257,7 @@ impl StandbyDriver {
                     Err(error) => self.retry_elsewhere(&error),
                 }
             }
+            // The result of a request that has been abandoned.
             HandoverCommand::Replicated(..) => {}
         }
     }

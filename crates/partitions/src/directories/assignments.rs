@@ -160,15 +160,15 @@ impl<S: Storage> LogDirectories<S> {
             self.assignments.restored.lock().remove(&partition.id());
         }
 
-        // A move can stall after its target was reported. The placeholder then names the target, which tells a restart that
-        // the future log had caught up.
+        // A replica that cannot write is reported in a placeholder for its directory. A move can stall after its target
+        // was reported; the placeholder then names the target, which tells a restart that the future log had caught up.
         let directory_id = self.reported_move_target(partition).or(dir.id);
 
         let expected = if is_corrupt || self.is_lost_but_in_elr(partition.id(), state) {
             Some(DirectoryId::LOST)
         } else if dir.handle.is_hung() && has_writable_isr_peer(state, image, node) {
-            // The followers may be unable to fetch the last records, so a leader does not wait for that.
             let placeholder = directory_id.map(write_blocked_directory_id);
+            // A leader resigns at once, because its followers may be unable to fetch the last records.
             let is_leader = state.leader == Some(node);
             if is_leader && placeholder.is_some() && self.controller_accepts_assignments() {
                 partition.set_resigned_epoch(Some(state.leader_epoch));
@@ -182,10 +182,11 @@ impl<S: Storage> LogDirectories<S> {
         } else {
             directory_id
         };
-        let Some(directory) = expected.filter(|id| state.directory(node) != Some(*id)) else {
-            return;
-        };
-        self.queue_assignment(Assignment { directory, topic, partition: index });
+        if let Some(directory) = expected
+            && state.directory(node) != Some(directory)
+        {
+            self.queue_assignment(Assignment { directory, topic, partition: index });
+        }
     }
 
     /// Records that a replica's log is intact although the metadata marks it as lost.

@@ -233,6 +233,7 @@ impl<S: Storage> DataDir<S> {
 
         let checkpoints = self.checkpoints.lock();
         let mut entries = live;
+        // Prepend the preserved entries, so that live ones replace them.
         entries.splice(..0, checkpoints.preserved_entries(which));
         sort_and_keep_last(&mut entries);
 
@@ -248,7 +249,8 @@ impl<S: Storage> DataDir<S> {
 
         let mut checkpoints = self.checkpoints.lock();
         let file = checkpoints.file_mut(which);
-        let had_failed = std::mem::replace(&mut file.uncertain, written.is_err());
+        let had_failed = file.uncertain;
+        file.uncertain = written.is_err();
         match &written {
             Ok(()) => file.offsets = offsets,
             Err(error) => {

@@ -66,10 +66,10 @@ impl<S: Storage> OpenedDirectory<S> {
         }
 
         let epoch = |dir: &Self| dir.clean_marker?.broker_epoch;
-        let last_run = found.iter().filter_map(epoch).max();
-        let is_outdated = |dir: &Self| epoch(dir).is_some() && epoch(dir) < last_run;
+        let newest_epoch = found.iter().filter_map(epoch).max();
+        let is_outdated = |dir: &Self| epoch(dir).is_some_and(|epoch| Some(epoch) < newest_epoch);
 
-        let mut renamed = Vec::new();
+        let mut usable = Vec::new();
         for dir in found {
             // A failing disk has an old marker too, because the last startup could not remove it.
             if is_outdated(&dir)
@@ -77,12 +77,12 @@ impl<S: Storage> OpenedDirectory<S> {
             {
                 on_error(dir.log.path(), error)?;
             } else {
-                renamed.push(dir);
+                usable.push(dir);
             }
         }
 
         let mut opened = Vec::new();
-        for dir in renamed {
+        for dir in usable {
             match dir.log.take_clean_shutdown_marker() {
                 Ok(_) => opened.push(dir),
                 Err(error) => on_error(dir.log.path(), error)?,
@@ -229,6 +229,7 @@ impl<S: Storage> DataDir<S> {
         });
         let (opened, previous) = match read {
             Ok((opened, previous)) => (Some(opened), previous),
+            // A failed disk takes only this directory offline; any other error stops the startup.
             Err(DirectoryError::Disk { source, .. }) if Shortage::of(&source).is_none() => {
                 handle.report_error(&source);
                 (None, PreviousRun::default())
@@ -245,10 +246,10 @@ impl<S: Storage> DataDir<S> {
         let new_boot_id = setup.boot_id.filter(|id| stored_boot_id.as_deref() != Some(id));
         let has_rebooted = stored_boot_id.is_some() && new_boot_id.is_some();
         let is_new = log.is_some() && stored_boot_id.is_none() && setup.boot_id.is_some();
+        // A marker file that cannot be read counts as present.
         let may_exist = |name| {
-            log.as_ref().is_some_and(|log| {
-                !matches!(log.storage().read_small(&log.path().join(name)), Ok(None))
-            })
+            let Some(log) = &log else { return false };
+            !matches!(log.storage().read_small(&log.path().join(name)), Ok(None))
         };
 
         let dir = Self {
@@ -270,6 +271,8 @@ impl<S: Storage> DataDir<S> {
             unclaimed: Mutex::new(unclaimed),
             checkpoints: Mutex::new(checkpoints),
         };
+
+        // After a power loss, the old boot id stays until the loss has been handled.
         if !dir.lost_power {
             dir.store_boot_id();
         }

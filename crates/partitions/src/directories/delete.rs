@@ -63,14 +63,12 @@ impl<S: Storage> LogDirectories<S> {
         let offline = self.offline.lock().remove(&id);
         if let Some(offline) = offline {
             self.stop_preserving_checkpoints(&offline.name);
-            let dir = match offline.reason {
-                OfflineReason::Incomplete { log: Some((dir_index, log)), .. } => {
-                    Some((dir_index, log.dir().to_owned()))
-                }
-                _ => offline.found.map(|found| (found.dir_index, found.path)),
-            };
-            if let Some((dir_index, path)) = dir {
+            if let OfflineReason::Incomplete { log: Some((dir_index, log)), .. } = offline.reason {
+                let path = log.dir().to_owned();
+                drop(log);
                 self.delete_log(dir_index, &offline.name, path);
+            } else if let Some(found) = offline.found {
+                self.delete_log(found.dir_index, &offline.name, found.path);
             }
             self.rename_duplicates(&offline.name);
         }
@@ -259,10 +257,10 @@ impl<S: Storage> LogDirectories<S> {
     pub(crate) fn empty_trash(&self, dir_index: usize, now: Option<MonoTime>) {
         let Some(queue) = self.trash.get(dir_index) else { return };
         let is_due = |(due, _): &mut (MonoTime, _)| now.is_none_or(|now| *due <= now);
-        let due: Vec<_> = queue.lock().extract_if(.., is_due).collect();
+        let due_entries: Vec<_> = queue.lock().extract_if(.., is_due).collect();
         let deadline = now.map(|_| self.node.clock.now().after(REMOVAL_TIME_MAX));
 
-        let mut remaining = due.into_iter();
+        let mut remaining = due_entries.into_iter();
         while deadline.is_none_or(|deadline| self.node.clock.now() < deadline)
             && let Some((due, trash)) = remaining.next()
         {
@@ -285,6 +283,8 @@ impl<S: Storage> LogDirectories<S> {
                 tracing::warn!(%error, "failed to remove deleted files");
             }
         }
+
+        // What the deadline has cut off goes first next time.
         queue.lock().splice(0..0, remaining);
     }
 }

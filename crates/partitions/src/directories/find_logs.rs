@@ -47,9 +47,10 @@ impl<S: Storage> LogDirectories<S> {
         };
 
         // If this is a future log or the remains of a failed creation, the real log may be in an offline directory.
-        let is_misplaced = request.log_expected && assigned_index != Some(found.dir_index);
+        let is_in_assigned_dir = assigned_index == Some(found.dir_index);
+        let is_misplaced = request.log_expected && !is_in_assigned_dir;
         if let Err(error) = self.ensure_all_dirs_online()
-            && (found.future || is_misplaced && !self.may_have_records(&found))
+            && (found.future || (is_misplaced && !self.may_have_records(&found)))
         {
             return LogOnDisk::Failed(error, None);
         }
@@ -62,7 +63,7 @@ impl<S: Storage> LogDirectories<S> {
         // A future log is known to have caught up only if the controller has accepted its directory.
         let has_assigned_dir = assigned
             .is_some_and(|id| id != DirectoryId::UNASSIGNED && id != DirectoryId::MIGRATING);
-        if found.future && has_assigned_dir && assigned_index != Some(found.dir_index) {
+        if found.future && has_assigned_dir && !is_in_assigned_dir {
             tracing::error!(partition = %request.name, path = %found.path.display(), "the log is missing; only the incomplete future log of a move remains");
             if found.is_replicated {
                 if let Err(error) = dir.rename_to_stray(&request.name, &found.path) {
@@ -144,11 +145,9 @@ impl<S: Storage> LogDirectories<S> {
             );
         }
 
-        let dir = self
-            .dirs
-            .get(dir_index)
-            .and_then(|dir| Some((dir, dir.if_online()?.storage().clone())));
-        let (dir, storage) = dir.ok_or("its log directory is offline")?;
+        let offline = "its log directory is offline";
+        let dir = self.dirs.get(dir_index).ok_or(offline)?;
+        let storage = dir.if_online().ok_or(offline)?.storage().clone();
         let name = partition.topic_partition();
         let info =
             dir.build_open_info(name.clone(), partition.topic_id(), config, self.node.clock.wall());
@@ -161,15 +160,19 @@ impl<S: Storage> LogDirectories<S> {
 
         // Use power-loss recovery even if the last shutdown was clean: power may have been lost several restarts ago,
         // while the partition was offline.
-        let opened =
-            UnrecoveredLog::open(storage, path.to_owned(), OpenInfo { clean: false, ..info });
-        let recover = |log: UnrecoveredLog<S>| {
-            log.topic_id()
-                .map(|_| log.tiered(config.tiering.is_some()).after_power_loss().recover())
-                .transpose()
+        let report = |error: OpenError| {
+            dir.report_io_error(&error);
+            error.to_string()
         };
-        let recovered = opened.and_then(recover).inspect_err(|error| dir.report_io_error(error));
-        Ok(recovered.map_err(|error| error.to_string())?.ok_or("the future log has no topic id")?.0)
+        let info = OpenInfo { clean: false, ..info };
+        let log = UnrecoveredLog::open(storage, path.to_owned(), info).map_err(report)?;
+        if log.topic_id().is_none() {
+            return Err("the future log has no topic id".into());
+        }
+
+        let log = log.tiered(config.tiering.is_some()).after_power_loss();
+        let (recovered, _) = log.recover().map_err(report)?;
+        Ok(recovered)
     }
 
     /// Returns false if the directory definitely belongs to another topic or has never held a record.
@@ -226,14 +229,17 @@ impl<S: Storage> LogDirectories<S> {
     fn recover(&self, mut found: Box<FoundLog>) -> LogOnDisk<S> {
         let Some(dir) = self.dirs.get(found.dir_index) else { return LogOnDisk::Missing };
         let threads = self.node.config.load().logs.recovery_threads;
-        let recovered = match found.info.accept_damage {
-            true => dir.recover_without_corruption(&found, threads),
-            false => dir.recover(&found, threads),
+        let recovered = if found.info.accept_damage {
+            dir.recover_without_corruption(&found, threads)
+        } else {
+            dir.recover(&found, threads)
         };
 
         let stored = dir.unclaimed.lock().sizes.get(&found.info.partition).copied();
         let size = recovered.as_ref().ok().and_then(Option::as_ref).map(LogSize::of);
-        if let Some((stored, size)) = stored.zip(size).filter(|(stored, size)| stored != size)
+        // `has_changed` limits this to one more recovery.
+        if let (Some(stored), Some(size)) = (stored, size)
+            && stored != size
             && !found.future
             && !found.has_changed
         {
@@ -254,10 +260,20 @@ impl<S: Storage> LogDirectories<S> {
             return self.recover(found);
         }
 
+        Self::adopt_recovered(dir, &found, recovered)
+            .unwrap_or_else(|error| LogOnDisk::Failed(error, Some(found)))
+    }
+
+    /// Promotes a recovered future log, and renames a directory that has no usable log of this topic to `-stray`.
+    fn adopt_recovered(
+        dir: &DataDir<S>,
+        found: &FoundLog,
+        recovered: Result<Option<PartitionLog<S>>, OpenError>,
+    ) -> Result<LogOnDisk<S>, OpenError> {
         let partition = &found.info.partition;
         let rename_to_stray =
             || dir.rename_to_stray(partition, &found.path).map(|()| LogOnDisk::Missing);
-        let recovered = match recovered {
+        match recovered {
             Ok(Some(mut log)) if found.future => match log.promote() {
                 Ok(()) => {
                     tracing::info!(%partition, dir = dir.path, "completed an interrupted replica move");
@@ -275,7 +291,6 @@ impl<S: Storage> LogDirectories<S> {
                 rename_to_stray().inspect(|_| dir.checkpoints.lock().stop_preserving(partition))
             }
             Err(error) => Err(error),
-        };
-        recovered.unwrap_or_else(|error| LogOnDisk::Failed(error, Some(found)))
+        }
     }
 }

@@ -85,15 +85,20 @@ impl<S: Storage> LogDirectories<S> {
     pub(crate) fn delete_expired(&self, dir_index: usize) {
         let now = self.node.clock.wall();
         let all = self.partitions_in(dir_index);
-        if all.iter().map(|it| it.expire_producers(now)).sum::<usize>() >= MANY_PRODUCERS {
+        let expired_producers: usize =
+            all.iter().map(|partition| partition.expire_producers(now)).sum();
+        if expired_producers >= MANY_PRODUCERS {
             self.should_release_memory.store(true, Ordering::Release);
         }
         all.iter().for_each(|partition| self.delete_local_segments(partition, now));
-        let expired = all.into_iter().filter_map(|partition| {
-            let expiry = partition.advance_start_past_expired(now)?;
-            Some((partition.checkpoint_offset(Checkpoint::LogStarts), partition, expiry))
-        });
-        let expired: Vec<_> = expired.collect();
+
+        let mut expired = Vec::new();
+        for partition in all {
+            if let Some(expiry) = partition.advance_start_past_expired(now) {
+                let start = partition.checkpoint_offset(Checkpoint::LogStarts);
+                expired.push((start, partition, expiry));
+            }
+        }
         if expired.is_empty() {
             return;
         }
@@ -102,12 +107,15 @@ impl<S: Storage> LogDirectories<S> {
         self.write_checkpoint(Checkpoint::LogStarts, dir_index);
         for (start, partition, expiry) in expired {
             let name = partition.topic_partition();
-            if !start.is_some_and(|start| {
+            let is_checkpointed = start.is_some_and(|start| {
                 self.is_checkpointed_up_to(Checkpoint::LogStarts, &partition, start)
-            }) {
+            });
+            if !is_checkpointed {
+                // Purging needs neither a checkpoint nor free space.
                 self.purge_expired(&partition, now);
                 continue;
             }
+
             let Some(deleted) = partition.delete_expired(expiry) else { continue };
             if !deleted.segments.is_empty() {
                 let count = deleted.segments.len();

@@ -31,10 +31,10 @@ impl<S: Storage> LogDirectories<S> {
         let state = request.state;
         let node = self.node.id();
         let end = log.map_or(Offset::ZERO, |(_, log)| log.end_offset());
-        let checkpointed = self.checkpointed_end(request, log.map(|(dir_index, _)| dir_index));
+        let dir_index = log.map(|(dir_index, _)| dir_index);
+        let checkpointed = self.checkpointed_end(request, dir_index);
         let is_short = end < checkpointed;
-        let was_trusted =
-            state.is_leader_or_in_isr_or_elr(node) || state.last_known_elr.contains(&node);
+        let was_trusted = was_trusted(state, node);
 
         // If a log was created after the last checkpoint, only the metadata can reveal that it is missing.
         let incomplete = match log {
@@ -59,31 +59,45 @@ impl<S: Storage> LogDirectories<S> {
             self.mark_restored(request.id);
         }
 
-        let is_local_dir = |id| self.dir_index_of_assignment(id).is_some();
-        let is_dir_replaced =
-            state.directory(node).is_some_and(|id| id.is_real() && !is_local_dir(id));
-        let dir = log.and_then(|(dir_index, _)| self.dirs.get(dir_index));
-        let lost_unsynced_data = dir.is_some_and(|dir| dir.lost_power || dir.has_failed_writes());
-        let has_gap = dir.is_some_and(|dir| dir.truncated_at_gap.lock().remove(&request.name));
         if log.is_none() && checkpointed > Offset::ZERO && !request.accepts_loss {
             tracing::error!(partition = %request.name, %checkpointed, "the replica's log is missing; creating an empty log");
         }
 
+        self.record_log_condition(request, dir_index, is_short);
+        false
+    }
+
+    /// Records whether a replica that will be served may lack records. `dir_index` is `None` if its log is missing.
+    /// `is_short` means that the log ends before its checkpoints.
+    fn record_log_condition(
+        &self,
+        request: &OpenRequest<'_>,
+        dir_index: Option<usize>,
+        is_short: bool,
+    ) {
+        let state = request.state;
+        let node = self.node.id();
+        let is_missing = dir_index.is_none();
+        let dir = dir_index.and_then(|dir_index| self.dirs.get(dir_index));
+
+        let is_local_dir = |id| self.dir_index_of_assignment(id).is_some();
+        let is_dir_replaced =
+            state.directory(node).is_some_and(|id| id.is_real() && !is_local_dir(id));
+        let lost_unsynced_data = dir.is_some_and(|dir| dir.lost_power || dir.has_failed_writes());
+        let has_gap = dir.is_some_and(|dir| dir.truncated_at_gap.lock().remove(&request.name));
         // The registration has already removed this broker from the ISR and the ELR, but the controller remembers it.
-        let may_be_restored = (was_trusted || state.leader.is_none())
+        let may_be_restored = (was_trusted(state, node) || state.leader.is_none())
             && state.replicas.len() > 1
             && dir.is_some_and(DataDir::is_restored);
 
-        if is_short || request.accepts_loss || (log.is_none() && is_dir_replaced) || may_be_restored
-        {
+        if is_short || request.accepts_loss || (is_missing && is_dir_replaced) || may_be_restored {
             self.incomplete.lock().insert(request.id, LogCondition::Incomplete);
         } else if has_gap || (lost_unsynced_data && request.config.durability == Durability::Os) {
             self.incomplete.lock().insert(request.id, LogCondition::Uncertain);
-        } else if log.is_none() && state.leader.is_some() {
+        } else if is_missing && state.leader.is_some() {
             // The replica may have been eligible until this restart, with records that no checkpoint had covered yet.
             self.catching_up.lock().insert(request.id);
         }
-        false
     }
 
     /// The offset that a partition's log had reached, according to the previous run's checkpoints.
@@ -130,37 +144,43 @@ impl<S: Storage> LogDirectories<S> {
     /// Describes this broker's logs of leaderless partitions, which the controller compares to elect a leader.
     pub fn leaderless_logs(&self, image: &ClusterImage) -> Vec<ReplicaLog> {
         let leaderless: Vec<_> = self.leaderless.lock().iter().copied().collect();
-        let report = |id: PartitionId| {
-            let state = image.topic_by_id(id.0)?.partitions.get(&id.1)?;
-            let mut report =
-                ReplicaLog::new(id.0, id.1, state.leader_epoch, DirectoryId::UNASSIGNED);
-            if let Some(committed) = self.committed_end_of_unreadable_log(id) {
-                report.directory = DirectoryId::LOST;
-                report.condition = LogCondition::Incomplete;
-                report.end = committed;
-                return state.leader.is_none().then_some(report);
-            }
+        leaderless.into_iter().filter_map(|id| self.leaderless_log(id, image)).collect()
+    }
 
-            let dir_index = match self.partitions.by_id(id) {
-                // With an eligible replica, only an unclean election among the active brokers compares logs. The last known
-                // leader reports its log anyway, or it could later be elected without a check.
-                Some(_)
-                    if state.has_eligible_replica()
-                        && state.last_known_elr != [self.node.id()]
-                        && !image.is_active(self.node.id()) =>
-                {
+    /// Describes one log. Returns `None` if the partition has a leader by now, or the log must not be reported.
+    fn leaderless_log(&self, id: PartitionId, image: &ClusterImage) -> Option<ReplicaLog> {
+        let (topic, index) = id;
+        let state = image.topic_by_id(topic)?.partitions.get(&index)?;
+        let mut report = ReplicaLog::new(topic, index, state.leader_epoch, DirectoryId::UNASSIGNED);
+        if let Some(committed) = self.committed_end_of_unreadable_log(id) {
+            report.directory = DirectoryId::LOST;
+            report.condition = LogCondition::Incomplete;
+            report.end = committed;
+            return state.leader.is_none().then_some(report);
+        }
+
+        let dir_index = match self.partitions.by_id(id) {
+            // With an eligible replica, only an unclean election among the active brokers compares logs. The last known
+            // leader reports its log anyway, or it could later be elected without a check.
+            Some(_)
+                if state.has_eligible_replica()
+                    && state.last_known_elr != [self.node.id()]
+                    && !image.is_active(self.node.id()) =>
+            {
+                return None;
+            }
+            Some(partition) => {
+                report.condition = self.condition_of_served_log(id);
+                if !partition.fill_log_report(&mut report) {
                     return None;
                 }
-                Some(partition) => {
-                    report.condition = self.condition_of_served_log(id);
-                    partition.fill_log_report(&mut report).then(|| partition.dir_index())?
-                }
-                None => self.fill_incomplete_log_report(id, &mut report)?,
-            };
-            report.directory = self.dirs.get(dir_index).filter(|dir| !dir.is_offline())?.id?;
-            state.leader.is_none().then_some(report)
+                partition.dir_index()
+            }
+            None => self.fill_incomplete_log_report(id, &mut report)?,
         };
-        leaderless.into_iter().filter_map(report).collect()
+        let dir = self.dirs.get(dir_index).filter(|dir| !dir.is_offline())?;
+        report.directory = dir.id?;
+        state.leader.is_none().then_some(report)
     }
 
     fn condition_of_served_log(&self, id: PartitionId) -> LogCondition {
@@ -241,20 +261,22 @@ impl<S: Storage> LogDirectories<S> {
             let key = (changed.topic.id, changed.partition);
             let old = changed.state.old.as_deref();
             let new = changed.state.new.as_deref();
-            let leader = new.map(|new| new.leader);
-            if leader == Some(None) || self.is_offline(key) {
+            let is_leaderless = new.is_some_and(|new| new.leader.is_none());
+            if is_leaderless || self.is_offline(key) {
                 continue;
             }
 
-            // If another broker is leader, this replica fetches the missing records.
             let was_incomplete = self.end_wait_for_leader(key, new);
+            // If another broker is leader, this replica fetches the missing records.
             let Some(new) = new.filter(|new| new.leader == Some(node)) else { continue };
 
             // With no eligible replica, the controller omits `Recovering` only if it has proof that the elected replica
             // is complete.
-            let proven = new.recovery == LeaderRecovery::Recovered
+            let is_proven_complete = new.recovery == LeaderRecovery::Recovered
                 && old.is_some_and(|old| old.leader.is_none() && !old.has_eligible_replica());
-            if proven || !was_incomplete && !others_may_have_more_records(old, new, node) {
+            let may_have_lost_records = !is_proven_complete
+                && (was_incomplete || others_may_have_more_records(old, new, node));
+            if !may_have_lost_records {
                 continue;
             }
 
@@ -274,6 +296,11 @@ impl<S: Storage> LogDirectories<S> {
             self.stats.record_possible_data_loss(count);
         }
     }
+}
+
+/// Whether the metadata shows `node` as a replica that has, or last had, all committed records.
+fn was_trusted(state: &PartitionState, node: NodeId) -> bool {
+    state.is_leader_or_in_isr_or_elr(node) || state.last_known_elr.contains(&node)
 }
 
 /// Whether this broker was elected although another replica may have more committed records. False if this broker was

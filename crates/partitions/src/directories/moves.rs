@@ -226,7 +226,6 @@ impl<S: Storage> LogDirectories<S> {
         partition: &Arc<Partition<S>>,
         target: usize,
     ) -> Result<(), MoveError> {
-        let name = partition.topic_partition();
         // The partition may have been deleted, and its name may belong to another topic by now.
         if self.partitions.by_id(partition.id()).is_none() {
             return Ok(());
@@ -249,6 +248,16 @@ impl<S: Storage> LogDirectories<S> {
         if self.dirs.iter().any(DataDir::is_offline) {
             return Err(MoveError::Offline);
         }
+        self.create_future_log(partition, target)
+    }
+
+    /// Creates an empty future log in the directory `target`, and registers the move. The caller holds the move lock.
+    fn create_future_log(
+        &self,
+        partition: &Arc<Partition<S>>,
+        target: usize,
+    ) -> Result<(), MoveError> {
+        let name = partition.topic_partition();
         let dir = self.dirs.get(target).ok_or(MoveError::NoSuchDirectory)?;
         let log = dir.if_online().ok_or(MoveError::Offline)?;
         let unique_id = Uuid(ottla_sys::random_bytes());
@@ -278,7 +287,8 @@ impl<S: Storage> LogDirectories<S> {
             Some(Err(error)) => {
                 self.report_move_error(partition, target, &error);
                 let path = log.path().join(future_dir_name(name, unique_id));
-                if !matches!(if_exists(log.storage().list(&path)), Ok(None)) {
+                let may_be_left_behind = !matches!(if_exists(log.storage().list(&path)), Ok(None));
+                if may_be_left_behind {
                     self.delete_log(target, name, path);
                 }
                 Err(MoveError::Offline)
@@ -352,6 +362,7 @@ impl<S: Storage> LogDirectories<S> {
                     partition.pause_compaction();
                     self.register_move(partition, target, relocation);
                 }
+                // The partition was deleted in the meantime.
                 Ok(None) => self.delete_log(target, name, path),
                 // The partition's current log is open, so deleting the future log loses nothing.
                 Err(error) => {
@@ -404,15 +415,22 @@ impl<S: Storage> LogDirectories<S> {
             state.stalled = false;
         }
 
+        let progress =
+            if job.is_empty() { MoveProgress::Idle } else { MoveProgress::Copied(job.len()) };
         // Advance the stage only when a step reaches the log end, so that only the latest appends remain to be copied.
-        match state.stage {
-            _ if !job.reaches_end() => {}
-            _ if self.repair_blocks_move(&entry.partition) => {
-                if !std::mem::replace(&mut state.awaits_repair, true) {
-                    let partition = entry.partition.topic_partition();
-                    tracing::warn!(%partition, "the replica move would delete .quarantine files, so it waits until the replica is repaired and in sync; if its disk is full, move those files elsewhere");
-                }
+        if !job.reaches_end() {
+            return Ok(progress);
+        }
+        if self.repair_blocks_move(&entry.partition) {
+            if !state.awaits_repair {
+                state.awaits_repair = true;
+                let partition = entry.partition.topic_partition();
+                tracing::warn!(%partition, "the replica move would delete .quarantine files, so it waits until the replica is repaired and in sync; if its disk is full, move those files elsewhere");
             }
+            return Ok(progress);
+        }
+
+        match state.stage {
             MoveStage::Copying => {
                 relocation.flush()?;
                 state.stage = self.report_target_to_controller(entry);
@@ -425,8 +443,7 @@ impl<S: Storage> LogDirectories<S> {
                 }
             }
         }
-
-        Ok(if job.is_empty() { MoveProgress::Idle } else { MoveProgress::Copied(job.len()) })
+        Ok(progress)
     }
 
     /// Reports the new directory to the controller, even if the metadata already shows it: an older assignment may
@@ -498,14 +515,15 @@ impl<S: Storage> LogDirectories<S> {
             _ => {}
         }
 
-        match (error, Shortage::of(error)) {
-            (RelocateError::Source(LogError::Failed), _) if entry.partition.needs_recovery() => {
-                return MoveProgress::Idle;
-            }
-            (_, Some(shortage)) if !future_failed => {
-                return Self::stall_move(entry, state, shortage);
-            }
-            _ => {}
+        if matches!(error, RelocateError::Source(LogError::Failed))
+            && entry.partition.needs_recovery()
+        {
+            return MoveProgress::Idle;
+        }
+        if let Some(shortage) = Shortage::of(error)
+            && !future_failed
+        {
+            return Self::stall_move(entry, state, shortage);
         }
 
         self.report_move_error(&entry.partition, entry.target, error);

@@ -142,20 +142,13 @@ impl<S: Storage> LogDirectories<S> {
         // Retrying a repair that failed, for example on a full disk, needs a new confirmation from the leader too.
         let would_truncate = matches!(offline.reason, OfflineReason::Corrupt)
             || offline.found.as_ref().is_some_and(|found| found.info.accept_damage);
+        let take_confirmation =
+            || self.take_confirmed_leader_end(request.id, &request.name, request.state).is_some();
         let may_open = offline.may_open(request.state, self.node.id())
-            && (!would_truncate
-                || self
-                    .take_confirmed_leader_end(request.id, &request.name, request.state)
-                    .is_some());
+            && (!would_truncate || take_confirmation());
         if !may_open {
-            // Report the replica as lost again if a reassignment away from this broker and back has reset its
-            // directory; otherwise the broker would stay fenced.
-            let must_be_lost =
-                matches!(offline.reason, OfflineReason::Corrupt | OfflineReason::Unreachable);
-            let directory = DirectoryId::LOST;
-            let (topic, partition) = request.id;
-            if must_be_lost && request.state.directory(self.node.id()) != Some(directory) {
-                self.queue_assignment(Assignment { directory, topic, partition });
+            if matches!(offline.reason, OfflineReason::Corrupt | OfflineReason::Unreachable) {
+                self.ensure_reported_lost(request);
             }
             return None;
         }
@@ -167,9 +160,8 @@ impl<S: Storage> LogDirectories<S> {
         match &mut offline.reason {
             OfflineReason::Incomplete { log, .. } => {
                 request.accepts_loss = true;
-                return Some(log.take().map_or(LogOnDisk::Missing, |(dir_index, log)| {
-                    LogOnDisk::Log(dir_index, *log)
-                }));
+                let Some((dir_index, log)) = log.take() else { return Some(LogOnDisk::Missing) };
+                return Some(LogOnDisk::Log(dir_index, *log));
             }
             OfflineReason::Corrupt => {
                 if let Some(found) = &mut found {
@@ -186,6 +178,15 @@ impl<S: Storage> LogDirectories<S> {
         found.info.config = request.config.log.clone();
         found.info.now = self.node.clock.wall();
         Some(LogOnDisk::Unrecovered(found))
+    }
+
+    /// Reports the replica as lost again if a reassignment away from this broker and back has reset its directory;
+    /// otherwise the broker would stay fenced.
+    fn ensure_reported_lost(&self, request: &OpenRequest<'_>) {
+        if request.state.directory(self.node.id()) != Some(DirectoryId::LOST) {
+            let (topic, partition) = request.id;
+            self.queue_assignment(Assignment { directory: DirectoryId::LOST, topic, partition });
+        }
     }
 
     /// Records that the controller has accepted a replica as lost.

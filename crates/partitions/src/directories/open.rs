@@ -9,12 +9,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ottla_log::{Checkpoint, OpenError, PartitionLog, Priority, Shortage, Storage};
+use ottla_log::{Checkpoint, LogDirectory, OpenError, PartitionLog, Priority, Shortage, Storage};
 use ottla_metadata::{ClusterImage, ImageDelta, PartitionDelta, PartitionState};
 use ottla_types::{DirectoryId, Offset, TopicPartition};
 
 use super::LogDirectories;
-use super::data_dir::{FoundLog, to_open_error};
+use super::data_dir::{DataDir, FoundLog, to_open_error};
 use super::find_logs::LogOnDisk;
 use super::offline::{OfflinePartition, OfflineReason};
 use crate::config::{PartitionConfigCache, lacks_tiered_storage, may_use_reserve, to_replication};
@@ -59,6 +59,7 @@ impl<S: Storage> LogDirectories<S> {
         changes: &[(&'a PartitionDelta, &'a PartitionState)],
         image: &ClusterImage,
     ) -> Vec<(Arc<Partition<S>>, &'a PartitionState)> {
+        // The partitions in the first image were assigned before startup, and so should already have a log.
         let log_expected = !self.has_metadata.swap(true, Ordering::AcqRel);
         if changes.is_empty() {
             return Vec::new();
@@ -317,18 +318,23 @@ impl<S: Storage> LogDirectories<S> {
         // Any log of the previous run with this name has been adopted, or renamed out of the way.
         dir.unclaimed.lock().partitions.remove(&request.name);
         let checkpoints = dir.checkpoints.lock();
-        let [committed, cleaned] = [Checkpoint::HighWatermarks, Checkpoint::CleanerOffsets]
-            .map(|which| checkpoints.get(which, &request.name));
+        let committed = checkpoints.get(Checkpoint::HighWatermarks, &request.name);
+        let cleaned = checkpoints.get(Checkpoint::CleanerOffsets, &request.name);
         drop(checkpoints);
         let cleaned = cleaned.map(|cleaned| cleaned.min(log.end_offset()));
+
         let replication = to_replication(request.state, self.node.id());
         let handle = dir.handle.clone();
         let config = request.config.clone();
         let now = self.node.clock.now();
         let partition = Arc::new(Partition::new(log, handle, config, &replication, committed, now));
-        cleaned.into_iter().for_each(|offset| partition.set_cleaned_offset(offset));
+        if let Some(offset) = cleaned {
+            partition.set_cleaned_offset(offset);
+        }
         partition.sync_soon();
         partition.track_flush_age();
+
+        // Lock before requests can see the partition, or one could start a second move before the first is resumed.
         let move_lock = self.lock_if_move_interrupted(&partition);
         self.partitions.insert(partition.clone());
         self.offline.lock().remove(&request.id);
@@ -460,41 +466,46 @@ impl<S: Storage> LogDirectories<S> {
         }
         self.lower_checkpoints(dir_index, name, |_| None).map_err(to_open_error)?;
 
-        let create_files = || {
-            let storage = opened.storage().clone();
-            let config = request.config.log.clone();
-            let id = Some(request.id.0);
-            let now = self.node.clock.wall();
-            PartitionLog::create(
-                storage,
-                opened.path(),
-                name.clone(),
-                id,
-                Offset::ZERO,
-                config,
-                now,
-            )
-        };
-        let create_tracked = || dir.handle.running_syncs().track(create_files);
-        let create = || {
-            if may_use_reserve(&name.topic) {
-                dir.handle.with_reserve(Priority::InternalTopic, create_tracked)
-            } else {
-                create_tracked()
-            }
-        };
+        let create = || self.create_log_files(request, dir, opened);
 
         let path = opened.partition_path(name);
-        let log = match create() {
+        let created = match create() {
+            // Something other than a directory has the name, such as a symbolic link whose target is missing.
             Err(OpenError::Exists { path: taken }) if taken == path => {
                 Err(OpenError::Exists { path })
             }
+            // Move the files of another log out of the way, and try again.
             Err(OpenError::Exists { .. } | OpenError::WrongTopic { .. }) => {
                 dir.rename_to_stray(name, &path).and_then(|()| create())
             }
             created => created,
         };
-        Ok((dir_index, log.inspect_err(|error| dir.report_io_error(error))?))
+        let log = created.inspect_err(|error| dir.report_io_error(error))?;
+        Ok((dir_index, log))
+    }
+
+    /// Creates an empty log in `opened`, the files of `dir`. An internal topic may use the disk reserve.
+    fn create_log_files(
+        &self,
+        request: &OpenRequest<'_>,
+        dir: &DataDir<S>,
+        opened: &LogDirectory<S>,
+    ) -> Result<PartitionLog<S>, OpenError> {
+        let create = || {
+            let storage = opened.storage().clone();
+            let name = request.name.clone();
+            let config = request.config.log.clone();
+            let id = Some(request.id.0);
+            let now = self.node.clock.wall();
+            PartitionLog::create(storage, opened.path(), name, id, Offset::ZERO, config, now)
+        };
+        let create_tracked = || dir.handle.running_syncs().track(create);
+
+        if may_use_reserve(&request.name.topic) {
+            dir.handle.with_reserve(Priority::InternalTopic, create_tracked)
+        } else {
+            create_tracked()
+        }
     }
 
     fn can_take_records(&self, dir_index: usize) -> bool {

@@ -79,7 +79,9 @@ impl<S: Storage> LogDirectories<S> {
         let mut failed = Vec::new();
         for ((partition, fetch_position, truncation), limits) in truncations.into_iter().zip(limits)
         {
-            if limits.is_some_and(|limits| !self.prepare_truncation(&partition, limits)) {
+            if let Some(limits) = limits
+                && !self.prepare_truncation(&partition, limits)
+            {
                 failed.push(partition);
                 continue;
             }
@@ -107,9 +109,12 @@ impl<S: Storage> LogDirectories<S> {
 
         // The first segment of a tiered log does not show where it starts. After a crash with an older checkpoint, it
         // would adopt remote segments that may not precede the records that it is about to fetch.
-        let dir_indexes =
-            tiered.iter().flat_map(|it| self.move_target(it).into_iter().chain([it.dir_index()]));
-        for dir_index in BTreeSet::from_iter(dir_indexes) {
+        let mut dir_indexes = BTreeSet::new();
+        for partition in &tiered {
+            dir_indexes.extend(self.move_target(partition));
+            dir_indexes.insert(partition.dir_index());
+        }
+        for dir_index in dir_indexes {
             self.write_checkpoint(Checkpoint::LogStarts, dir_index);
         }
 

@@ -142,26 +142,25 @@ impl<S: Storage> ReplicaFetcherManager<S> {
             return;
         }
 
-        let running = state.tasks.entry(source).or_insert_with(|| {
-            let inbox = Arc::new(Inbox {
-                changes: Mutex::default(),
-                ready: Notify::new(),
-                followed: Notify::new(),
-                handed_over: Notify::new(),
-                emptied: Notify::new(),
-            });
-            let metrics = Arc::new(FetcherMetrics::default());
-            let task = FetcherTask::new(self, source, inbox.clone(), metrics.clone());
-            FetcherHandle {
-                inbox,
-                metrics,
-                task: self.runtime.spawn(essential::task("replica fetcher", task.run())),
-                partition_count: 0,
-            }
-        });
-
-        running.partition_count += usize::from(before != Some(source));
+        let running = state.tasks.entry(source).or_insert_with(|| self.spawn_fetcher(source));
+        if before != Some(source) {
+            running.partition_count += 1;
+        }
         running.inbox.send(FetcherCommand::Follow(partition.clone()));
+    }
+
+    fn spawn_fetcher(self: &Arc<Self>, source: FetcherId) -> FetcherHandle<S> {
+        let inbox = Arc::new(Inbox {
+            changes: Mutex::default(),
+            ready: Notify::new(),
+            followed: Notify::new(),
+            handed_over: Notify::new(),
+            emptied: Notify::new(),
+        });
+        let metrics = Arc::new(FetcherMetrics::default());
+        let fetcher = FetcherTask::new(self, source, inbox.clone(), metrics.clone());
+        let task = self.runtime.spawn(essential::task("replica fetcher", fetcher.run()));
+        FetcherHandle { inbox, metrics, task, partition_count: 0 }
     }
 
     /// Removes a partition that this broker no longer hosts.

@@ -44,16 +44,19 @@ impl<S: Storage> FetcherTask<S> {
             return Ok(None);
         };
 
-        let mut pending = 0;
+        let mut pending_downloads = 0;
         let mut epoch_ends = BTreeMap::new();
         for segment in candidates {
-            let Some(last) = segment.last_epoch() else { continue };
-            let end = match epoch_ends.get(&last) {
+            let Some(last_epoch) = segment.last_epoch() else { continue };
+            let leader_end = match epoch_ends.get(&last_epoch) {
                 Some(known) => *known,
-                None => self.fetch_leader_epoch_end(partition, sent, last).await?,
+                None => self.fetch_leader_epoch_end(partition, sent, last_epoch).await?,
             };
-            epoch_ends.insert(last, end);
-            if !end.is_some_and(|(epoch, end)| segment.is_within(epoch, end)) {
+            epoch_ends.insert(last_epoch, leader_end);
+
+            let matches_leader_log =
+                leader_end.is_some_and(|(epoch, end)| segment.is_within(epoch, end));
+            if !matches_leader_log {
                 continue;
             }
 
@@ -67,11 +70,15 @@ impl<S: Storage> FetcherTask<S> {
                 }
                 // The storage logs and counts a failed download.
                 Poll::Ready(Err(_)) => {}
-                Poll::Pending if pending + 1 == DOWNLOADS_MAX => return Ok(None),
-                Poll::Pending => pending += 1,
+                Poll::Pending => {
+                    pending_downloads += 1;
+                    if pending_downloads == DOWNLOADS_MAX {
+                        break;
+                    }
+                }
             }
         }
-        if pending > 0 {
+        if pending_downloads > 0 {
             return Ok(None);
         }
 

@@ -263,8 +263,8 @@ impl<S: Storage> FlushWorker<S> {
                 self.uses_journal = true;
 
                 let file_partitions = self.partitions_by_file.entry(file).or_default();
-                for ((partition, append), first) in entries.iter().zip(first) {
-                    if first {
+                for ((partition, append), is_first_in_file) in entries.iter().zip(first) {
+                    if is_first_in_file {
                         file_partitions.push(Arc::downgrade(partition));
                     }
                     if !partition.complete_journal_append(append) {

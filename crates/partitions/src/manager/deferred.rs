@@ -27,16 +27,17 @@ impl<S: Storage> ReplicaManager<S> {
         let DeferredChanges { mut states, outdated } = std::mem::take(&mut *self.deferred.lock());
         let id_of = |changed: &PartitionDelta| (changed.topic.id, changed.partition);
 
+        // A partition that has changed again continues from the state that was last applied to it.
         for changed in &mut delta.partitions {
             if let Some(applied) = states.remove(&id_of(changed)) {
                 changed.state.old = applied;
             }
         }
-        delta.partitions.extend(states.into_iter().filter_map(|((topic, partition), old)| {
-            let topic = image.topic_by_id(topic)?.clone();
+        for ((topic_id, partition), old) in states {
+            let Some(topic) = image.topic_by_id(topic_id).cloned() else { continue };
             let new = topic.partitions.get(&partition).cloned();
-            Some(PartitionDelta { topic, partition, state: Changed { old, new } })
-        }));
+            delta.partitions.push(PartitionDelta { topic, partition, state: Changed { old, new } });
+        }
 
         delta.partitions.retain(|changed| {
             let id = id_of(changed);
@@ -48,6 +49,7 @@ impl<S: Storage> ReplicaManager<S> {
             !is_stuck
         });
 
+        // These partitions have missed a change of configs or brokers while they were stuck.
         let mut configs = PartitionConfigCache::default();
         let outdated =
             outdated.into_iter().filter(|(topic, _)| image.topic_by_id(*topic).is_some());

@@ -13,7 +13,7 @@ use ottla_replica::{Changes, NotEnoughReplicas, Replica};
 use ottla_types::{ErrorCode, Offset, Timestamp, WallTime};
 
 use super::import::read_only_rejection;
-use super::{Partition, PartitionInner};
+use super::{Partition, PartitionConfig, PartitionInner};
 use crate::error_code;
 use crate::rejection::Rejection;
 
@@ -132,32 +132,41 @@ impl<S: Storage> Partition<S> {
         {
             return batches.map(|_| Err(code.into())).collect();
         }
-        let prepared = batches.map(|ClientBatch { records, version, acks, admission }| {
-            let prepared = config
-                .log
-                .prepare(records, AppendOrigin::Client, now)
-                .map_err(|error| self.validation_rejection(&error))?;
-            if version < 7 && prepared.header().compression() == Ok(Compression::Zstd) {
-                let text = "zstd requires Produce version 7 or later";
-                return Err(Rejection::with_static_message(
-                    ErrorCode::UnsupportedCompressionType,
-                    text,
-                ));
-            }
-
-            let admission = match (admission, TransactionalWrite::of(prepared.header())) {
-                (Admission::Guarded(Some(guard)), Some(write)) => {
-                    self.abort_hanging_transaction(write, guard, now)?
-                }
-                _ => admission,
-            };
-            Ok((prepared.with_admission(admission), acks))
-        });
+        let prepared = batches.map(|batch| self.prepare_client_batch(batch, &config, now));
 
         // Brokers write this topic with Produce requests.
         let is_tier_metadata = self.topic().as_str() == ottla_tier::METADATA_TOPIC;
         let space = if is_tier_metadata { SpacePolicy::Reserved } else { SpacePolicy::Free };
         self.append(prepared.collect(), space, sync_start, now)
+    }
+
+    /// Validates a client's batch, and aborts a hanging transaction of its producer.
+    fn prepare_client_batch(
+        self: &Arc<Self>,
+        batch: ClientBatch,
+        config: &PartitionConfig,
+        now: WallTime,
+    ) -> Result<(PreparedAppend, Acks), Rejection> {
+        let ClientBatch { records, version, acks, admission } = batch;
+        let prepared = config
+            .log
+            .prepare(records, AppendOrigin::Client, now)
+            .map_err(|error| self.validation_rejection(&error))?;
+        if version < 7 && prepared.header().compression() == Ok(Compression::Zstd) {
+            let text = "zstd requires Produce version 7 or later";
+            return Err(Rejection::with_static_message(
+                ErrorCode::UnsupportedCompressionType,
+                text,
+            ));
+        }
+
+        let admission = match (admission, TransactionalWrite::of(prepared.header())) {
+            (Admission::Guarded(Some(guard)), Some(write)) => {
+                self.abort_hanging_transaction(write, guard, now)?
+            }
+            _ => admission,
+        };
+        Ok((prepared.with_admission(admission), acks))
     }
 
     /// Keeps a verified transaction from continuing one whose marker is lost, and whose records may have been aborted.

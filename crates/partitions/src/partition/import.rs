@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_log::{AppendOrigin, RestartState, Storage};
+use ottla_log::{AppendOrigin, LogError, RestartState, Storage};
 use ottla_record::TransactionMarker;
 use ottla_tier::{FIRST_OWN_EPOCH, Mode};
 use ottla_types::{ErrorCode, Offset, ProducerEpoch, WallTime};
@@ -51,15 +51,15 @@ impl<S: Storage> Partition<S> {
 
         let start_before = replica.log().log_start_offset();
         let end_before = replica.log().end_offset();
-        let skipped = match end {
-            Some(end) => replica.skip_remote_records(start, end, now),
-            None => Ok(None),
-        };
-        let extended = skipped.and_then(|changes| {
+        let extend = || {
+            let changes = match end {
+                Some(end) => replica.skip_remote_records(start, end, now)?,
+                None => None,
+            };
             let start_after = replica.delete_records(start.min(replica.high_watermark()))?;
             Ok((changes, start_after))
-        });
-        let (changes, start_after) = extended.map_err(|error| {
+        };
+        let (changes, start_after) = extend().map_err(|error: LogError| {
             self.handle_log_error(&mut state, &error);
             error_code::log_error_code(&error)
         })?;
@@ -118,7 +118,8 @@ impl<S: Storage> Partition<S> {
         self.notify_waiters(&mut state.waiting, &changes);
         notify_followers(&mut state, before);
         self.unlock_and_track_files(state, changes.grown);
-        self.request_flush(true);
+        let is_urgent = true;
+        self.request_flush(is_urgent);
 
         if failure.is_some() {
             return Err(ErrorCode::KafkaStorageError);

@@ -80,47 +80,52 @@ impl<S: Storage> Partition<S> {
         let log = replica.log_mut();
         let start = log.log_start_offset();
         let local_start = log.local_log_start_offset();
-        let at = |offset, epoch| Poll::Ready(Ok(Some(result_without_timestamp(offset, epoch))));
-        let labeled = |timestamp, offset: Offset| {
+        let found_at =
+            |offset, epoch| Poll::Ready(Ok(Some(result_without_timestamp(offset, epoch))));
+        // The response to a tombstone query repeats the query's special timestamp.
+        let tombstone_bound = |timestamp, offset: Offset| {
             let found = result_without_timestamp(offset.min(upper), None);
             Poll::Ready(Ok(Some(TimestampAndOffset { timestamp: Timestamp(timestamp), ..found })))
         };
 
+        // Only the two searches by timestamp continue after this match.
         let found = match spec {
             OffsetSpec::LatestTiered | OffsetSpec::EarliestPendingUpload if !log.is_tiered() => {
                 return Poll::Ready(Ok(Some(TimestampAndOffset::default())));
             }
             OffsetSpec::LatestTiered | OffsetSpec::EarliestPendingUpload => {
-                let (storage, log) = state.remote()?;
+                let (storage, view) = state.remote()?;
                 drop(state);
-                return Poll::Ready(Ok(Some(tiered_offset(spec, &log, storage.copied_to(&log)?))));
+                let copied_to = storage.copied_to(&view)?;
+                return Poll::Ready(Ok(Some(tiered_offset(spec, &view, copied_to))));
             }
             OffsetSpec::TombstonesKeptFrom => {
-                return labeled(TOMBSTONES_KEPT_FROM, self.tombstones.kept_from());
+                return tombstone_bound(TOMBSTONES_KEPT_FROM, self.tombstones.kept_from());
             }
             OffsetSpec::TombstonesCompleteFrom => {
-                return labeled(TOMBSTONES_COMPLETE_FROM, self.tombstones.complete_from());
+                return tombstone_bound(TOMBSTONES_COMPLETE_FROM, self.tombstones.complete_from());
             }
             OffsetSpec::Latest if high_watermark_unknown => {
                 return Poll::Ready(Err(ErrorCode::OffsetNotAvailable));
             }
-            OffsetSpec::Latest => return at(upper, Some(epoch)),
-            OffsetSpec::Earliest => return at(start, log.epoch_at(start)),
-            OffsetSpec::EarliestLocal => return at(local_start, log.epoch_at(local_start)),
+            OffsetSpec::Latest => return found_at(upper, Some(epoch)),
+            OffsetSpec::Earliest => return found_at(start, log.epoch_at(start)),
+            OffsetSpec::EarliestLocal => return found_at(local_start, log.epoch_at(local_start)),
             OffsetSpec::MaxTimestamp => log.max_timestamp_offset(),
             OffsetSpec::Timestamp(time) => log.offset_for_timestamp(Timestamp(time)),
         };
         let mut found = found.map_err(|error| self.handle_read_error(&error))?;
 
+        // Remote records precede the local ones, so a match among them wins.
         if start < local_start {
-            let (storage, log) = state.remote()?;
+            let (storage, view) = state.remote()?;
             drop(state);
 
-            let remote = match spec {
-                OffsetSpec::Timestamp(time) => storage.find_timestamp(&log, Timestamp(time)),
-                _ => {
-                    storage.find_max_timestamp(&log, found.map_or(Timestamp(0), |it| it.timestamp))
-                }
+            let remote = if let OffsetSpec::Timestamp(time) = spec {
+                storage.find_timestamp(&view, Timestamp(time))
+            } else {
+                let local_max = found.map_or(Timestamp(0), |local| local.timestamp);
+                storage.find_max_timestamp(&view, local_max)
             };
             found = ready!(remote)?.or(found);
         }

@@ -101,22 +101,10 @@ fn read_range_from_log<S: Storage>(
 ) -> Result<(), ReadError> {
     let from = offsets.start;
 
-    // Read up to the end of the batch with the range's last offset. If that offset is in a gap, stop at the range's end.
-    let mut bound = upper;
-    let mut gap_end = None;
-    if offsets.end < upper {
-        let last = log.read(Offset(offsets.end.0.saturating_sub(1)), 0, upper, true)?;
-        if last.records.is_some() {
-            if offsets.end <= last.first_offset {
-                gap_end = Some(last.first_offset);
-                bound = offsets.end;
-            } else {
-                bound = last.next_offset;
-            }
-        }
-    }
+    let ReadBound { bound, gap_end } = find_read_bound(log, offsets.end, upper)?;
 
-    let slice = log.read_into(buffers.take(), from, max_bytes, bound, true)?;
+    let min_one_batch = true;
+    let slice = log.read_into(buffers.take(), from, max_bytes, bound, min_one_batch)?;
     let Some(part) = slice.records else {
         result.absent.extend(gap_end.map(|end| from..end));
         return Ok(());
@@ -145,6 +133,38 @@ fn read_range_from_log<S: Storage>(
     result.absent.extend(aborted_batches(&bytes, &aborted));
     result.records = RecordData::Bytes(bytes);
     Ok(())
+}
+
+/// Where the read of an offset range stops.
+struct ReadBound {
+    bound: Offset,
+    /// If the range's last offset is in a gap, the first offset after that gap.
+    gap_end: Option<Offset>,
+}
+
+/// Finds the end of the batch with the last offset before `range_end`. If that offset is in a gap, the read stops at
+/// `range_end`.
+fn find_read_bound<S: Storage>(
+    log: &mut PartitionLog<S>,
+    range_end: Offset,
+    upper: Offset,
+) -> Result<ReadBound, ReadError> {
+    if range_end >= upper {
+        return Ok(ReadBound { bound: upper, gap_end: None });
+    }
+
+    let last_offset = Offset(range_end.0.saturating_sub(1));
+    let max_bytes = 0;
+    let min_one_batch = true;
+    let batch = log.read(last_offset, max_bytes, upper, min_one_batch)?;
+
+    if batch.records.is_none() {
+        Ok(ReadBound { bound: upper, gap_end: None })
+    } else if batch.first_offset >= range_end {
+        Ok(ReadBound { bound: range_end, gap_end: Some(batch.first_offset) })
+    } else {
+        Ok(ReadBound { bound: batch.next_offset, gap_end: None })
+    }
 }
 
 /// The offsets of the batches that belong to aborted transactions.

@@ -190,6 +190,7 @@ impl<S: Storage> Partition<S> {
 
         let offset = Offset::from_wire(spec.offset).ok_or(ErrorCode::OffsetOutOfRange)?;
         let upper = spec.isolation.visible_end_offset(replica);
+        // Incremental fetches skip a partition that is reported as caught up, so use up the forced reads first.
         if let ReaderKind::Replica(node, _) = spec.reader
             && offset == upper
             && replica.leader().is_some_and(|leader| leader.is_stable_isr_member(node))
@@ -216,7 +217,7 @@ impl<S: Storage> Partition<S> {
 
         match self.read_records(replica.log_mut(), spec, buffers, offset..upper, &mut outcome) {
             Ok(()) => Ok(outcome),
-            // The flag is set only once, and returning the error would lose it. The next fetch reports the error.
+            // `needs_isr_change` is reported only once, and an error would lose it. The next fetch reports the error.
             Err(_) if needs_isr_change => Ok(outcome),
             Err(code) => Err(code),
         }

@@ -257,6 +257,7 @@ impl<S: Storage> Partition<S> {
         gap_epochs: &[(LeaderEpoch, Offset)],
         now: WallTime,
     ) -> Result<bool, FollowError> {
+        // On a full disk, apply the response without its records, and report the error afterwards.
         let internal = may_use_reserve(self.topic());
         let full = !fetched.records.is_empty() && !self.admits_records(internal);
         if full {
@@ -265,32 +266,30 @@ impl<S: Storage> Partition<S> {
 
         let mut state = self.state.lock();
         let replica = state.replica.as_mut().ok_or(FollowError::Moved)?;
+        let gap_epochs_to_store = if full { &[] } else { gap_epochs };
+
+        // An internal topic tries again for as long as reserved space can be released.
         let mut attempt = 0;
         let appended = loop {
-            let checkpointed = if full {
-                Ok(())
-            } else {
-                checkpoint_gap_epochs(replica, fetch_position, gap_epochs)
-            };
-            let appended = checkpointed
+            let appended = checkpoint_gap_epochs(replica, fetch_position, gap_epochs_to_store)
                 .and_then(|()| replica.append_from_leader(fetch_position, fetched.clone(), now));
-
-            match appended {
-                Err(FollowError::Refused(error))
-                    if internal
-                        && self.release_reserve_for(&error, Priority::InternalTopic, attempt) => {}
-                appended => break appended,
+            if internal
+                && let Err(FollowError::Refused(error)) = &appended
+                && self.release_reserve_for(error, Priority::InternalTopic, attempt)
+            {
+                attempt += 1;
+                continue;
             }
-            attempt += 1;
+            break appended;
         };
 
         let error = match appended {
             Ok(changes) => {
-                if changes.grown
-                    && !gap_epochs.is_empty()
-                    && !replica.log_mut().add_compacted_epochs(gap_epochs)
-                {
-                    tracing::warn!(partition = %self.topic_partition, ?gap_epochs, "ignoring the leader's epochs, which contradict its batches");
+                if changes.grown && !gap_epochs.is_empty() {
+                    let are_added = replica.log_mut().add_compacted_epochs(gap_epochs);
+                    if !are_added {
+                        tracing::warn!(partition = %self.topic_partition, ?gap_epochs, "ignoring the leader's epochs, which contradict its batches");
+                    }
                 }
 
                 self.notify_waiters(&mut state.waiting, &changes);

@@ -221,11 +221,13 @@ impl<S: Storage> Partition<S> {
         let PartitionInner { replica: Some(replica), waiting, .. } = &mut *state else {
             return Ok(true);
         };
-        let done = !job.is_revoked();
+        let is_done = !job.is_revoked();
+        let changes = replica.complete_flush(job, result)?;
 
-        let wakeups = self.notify_waiters(waiting, &replica.complete_flush(job, result)?);
+        // Dropping `wakeups` wakes the waiters, so release the lock first.
+        let wakeups = self.notify_waiters(waiting, &changes);
         drop(state);
         drop(wakeups);
-        Ok(done)
+        Ok(is_done)
     }
 }

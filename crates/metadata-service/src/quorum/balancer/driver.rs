@@ -94,26 +94,32 @@ impl Driver {
         }
 
         if self.config.is_enabled {
-            let is_awaited = |it: &BrokerUsage| it.report.is_none() && !it.is_overdue(now);
+            let awaits_report =
+                self.brokers.values().any(|usage| usage.report.is_none() && !usage.is_overdue(now));
             // Alternate with a sweep, whose changes the image does not show yet.
-            let is_ready = requests.is_empty() && !self.brokers.values().any(is_awaited);
-            if is_ready && (self.next_check <= now || self.balancer.scheduler().is_some()) {
+            let has_swept = !requests.is_empty();
+            let is_due = self.next_check <= now || self.balancer.scheduler().is_some();
+            if is_due && !has_swept && !awaits_report {
                 self.next_check = now.after(self.config.interval);
                 requests = self.balance(now, &image, &mut to_brokers);
             }
 
-            let watched =
-                self.balancer.scheduler().map(|it| it.watched_brokers()).unwrap_or_default();
-            for (id, usage) in &self.brokers {
-                if watched.contains(id) || usage.recent_report(now, self.config.interval).is_none()
-                {
-                    to_brokers.entry(*id).or_default();
-                }
-            }
+            self.request_reports(now, &mut to_brokers);
         }
 
         self.send_to_brokers(now, to_brokers);
         requests
+    }
+
+    /// Adds a usage request for each broker that the running plan watches, or that has no recent report.
+    fn request_reports(&mut self, now: MonoTime, to_brokers: &mut BTreeMap<NodeId, UsageRequest>) {
+        let scheduler = self.balancer.scheduler();
+        let watched = scheduler.map(|scheduler| scheduler.watched_brokers()).unwrap_or_default();
+        for (id, usage) in &self.brokers {
+            if watched.contains(id) || usage.recent_report(now, self.config.interval).is_none() {
+                to_brokers.entry(*id).or_default();
+            }
+        }
     }
 
     /// Returns whether the step's remaining requests may be sent.
@@ -191,18 +197,20 @@ impl Driver {
                 requested_at: None,
             });
 
-            let received = reports
-                .remove(&id)
-                .filter(|(sent_in, _)| *sent_in == epoch && usage.requested_at.is_some());
-            match received.map(|(_, bytes)| UsageReport::decode(&mut Reader::new(bytes), 0)) {
-                Some(Ok(report)) => {
-                    usage.report = Some((now, report));
-                    usage.requested_at = None;
+            if let Some((sender_epoch, bytes)) = reports.remove(&id)
+                && sender_epoch == epoch
+                && usage.requested_at.is_some()
+            {
+                let version = 0;
+                match UsageReport::decode(&mut Reader::new(bytes), version) {
+                    Ok(report) => {
+                        usage.report = Some((now, report));
+                        usage.requested_at = None;
+                    }
+                    Err(error) => {
+                        tracing::warn!(broker = %id, %error, "ignoring an invalid disk usage report")
+                    }
                 }
-                Some(Err(error)) => {
-                    tracing::warn!(broker = %id, %error, "ignoring an invalid disk usage report")
-                }
-                None => {}
             }
 
             if usage.is_overdue(now) {
@@ -243,9 +251,8 @@ impl Driver {
         }
 
         let may_be_moving_logs = |usage: &BrokerUsage| {
-            let report = usage.recent_report(now, 2 * SWEEP_INTERVAL);
-            report
-                .is_none_or(|report| report.0.iter().flat_map(|it| &it.1).any(|log| log.is_future))
+            let Some(report) = usage.recent_report(now, 2 * SWEEP_INTERVAL) else { return true };
+            report.0.iter().flat_map(|(_, logs)| logs).any(|log| log.is_future)
         };
         let mut unused = throttles.release_replicas(&reassigning);
         let is_executing = self.balancer.scheduler().is_some();
@@ -255,6 +262,7 @@ impl Driver {
             _ => self.brokers.values().any(may_be_moving_logs),
         }));
 
+        // A throttle is removed only once two sweeps in a row have found it unused.
         let previous = std::mem::take(&mut self.unused_throttles);
         let (expired, not_expired) = unused
             .into_iter()

@@ -119,28 +119,35 @@ impl MetadataCopy {
         storage: &FsStorage,
         directory: &Path,
     ) -> Result<(), MetadataDiskError> {
-        let mut segments: Vec<_> = snapshot::list_directory(storage, directory)?
-            .into_iter()
-            .filter_map(|it| Some((Offset(it.name.strip_suffix(".log")?.parse().ok()?), it.path)))
-            .collect();
+        let mut segments = Vec::new();
+        for entry in snapshot::list_directory(storage, directory)? {
+            if let Some(stem) = entry.name.strip_suffix(".log")
+                && let Ok(base) = stem.parse()
+            {
+                segments.push((Offset(base), entry.path));
+            }
+        }
         segments.sort_unstable();
 
         let start = self.image.end();
         let first = segments.iter().rposition(|(base, _)| *base <= start).unwrap_or(0);
         for (_, path) in segments.iter().skip(first) {
             let is_torn = snapshot::for_each_batch(storage, path, REPLAY_BYTES, |batch| {
-                if self.image.end() == start
-                    && batch.as_ref().is_ok_and(|it| it.header().base_offset < start)
-                {
+                // Skip the batches that the snapshot already contains.
+                let is_before_start =
+                    batch.as_ref().is_ok_and(|batch| batch.header().base_offset < start);
+                if is_before_start && self.image.end() == start {
                     return Ok(true);
                 }
+
                 match batch.and_then(|batch| Batch::parse_checked(batch.into_bytes())) {
                     Ok(batch) if batch.header().base_offset == self.image.end() => {
                         self.apply(&batch)?
                     }
                     _ => self.has_unreadable_tail = true,
                 }
-                Ok(!self.has_unreadable_tail)
+                let should_continue = !self.has_unreadable_tail;
+                Ok(should_continue)
             })?;
 
             self.has_unreadable_tail |= is_torn;

@@ -54,16 +54,27 @@ impl MetadataLog {
 
         let directory = root.join(info.partition.to_string());
         let entries = super::snapshot::list_directory(storage, &directory)?;
-        let created = (!entries.iter().any(|entry| entry.name.ends_with(".log"))).then(|| {
+        let has_segments = entries.iter().any(|entry| entry.name.ends_with(".log"));
+        let log = if has_segments {
+            recover(storage, &directory, &info, options.replaceable_from)?
+        } else {
             let OpenInfo { partition, topic_id, log_start, config, now, .. } = info.clone();
-            PartitionLog::create(storage.clone(), root, partition, topic_id, log_start, config, now)
-        });
-        let log = match created {
-            // `Exists`: a crash during snapshot installation may leave a leader epoch checkpoint but no segment.
-            None | Some(Err(OpenError::Exists { .. })) => {
-                recover(storage, &directory, &info, options.replaceable_from)?
+            let created = PartitionLog::create(
+                storage.clone(),
+                root,
+                partition,
+                topic_id,
+                log_start,
+                config,
+                now,
+            );
+            match created {
+                // A crash during snapshot installation may leave a leader epoch checkpoint but no segment.
+                Err(OpenError::Exists { .. }) => {
+                    recover(storage, &directory, &info, options.replaceable_from)?
+                }
+                created => created?,
             }
-            Some(created) => created?,
         };
 
         Ok(Self { shared: Arc::new(Mutex::new(log)), needs_recovery: Cell::new(false) })

@@ -51,8 +51,8 @@ pub(super) async fn watch_for_other_quorums(args: &MembershipArgs) {
             );
         }
 
-        tokio::time::sleep(if confirmed.len() < reports.len() { INTERVAL_MIN } else { interval })
-            .await;
+        let has_unconfirmed = confirmed.len() < reports.len();
+        tokio::time::sleep(if has_unconfirmed { INTERVAL_MIN } else { interval }).await;
         interval = (interval * 2).min(INTERVAL_MAX);
         suspects = reports;
     }
