@@ -33,9 +33,9 @@ impl JsonFile {
     }
 
     pub(crate) fn parse(path: &str, text: &str) -> Result<Self, String> {
-        let (text, lines) = strip_trailing_commas_and_index_lines(text);
-        let value = serde_json::from_slice(&text).map_err(|error| format!("{path}: {error}"))?;
-        Ok(Self { value, path: path.to_owned(), lines })
+        let json = strip_trailing_commas(text);
+        let value = serde_json::from_slice(&json).map_err(|error| format!("{path}: {error}"))?;
+        Ok(Self { value, path: path.to_owned(), lines: element_lines(text) })
     }
 
     /// Frees the parsed value; the file can still locate errors.
@@ -55,12 +55,6 @@ impl JsonFile {
     }
 }
 
-/// Blanks out trailing commas, and collects the line number of each element of the `partitions` or `topics` array.
-fn strip_trailing_commas_and_index_lines(text: &str) -> (Vec<u8>, Vec<usize>) {
-    let tokens = structural_bytes(text);
-    (strip_trailing_commas(text, &tokens), element_lines(text, &tokens))
-}
-
 /// A byte outside a string that is not whitespace, or the opening quote of a string.
 struct StructuralByte {
     byte: u8,
@@ -68,31 +62,37 @@ struct StructuralByte {
     line: usize,
 }
 
-fn structural_bytes(text: &str) -> Vec<StructuralByte> {
-    let mut found = Vec::new();
+/// Scans lazily, because the collected items could take 24 times the size of the file.
+fn structural_bytes(text: &str) -> impl Iterator<Item = StructuralByte> {
+    let mut bytes = text.bytes().enumerate();
     let mut line = 1;
     let mut in_string = false;
     let mut is_escaped = false;
 
-    for (position, byte) in text.bytes().enumerate() {
-        line += usize::from(byte == b'\n');
-        if is_escaped {
-            is_escaped = false;
-        } else if in_string {
-            is_escaped = byte == b'\\';
-            in_string = byte != b'"';
-        } else if !byte.is_ascii_whitespace() {
-            in_string = byte == b'"';
-            found.push(StructuralByte { byte, position, line });
+    std::iter::from_fn(move || {
+        for (position, byte) in bytes.by_ref() {
+            line += usize::from(byte == b'\n');
+            if is_escaped {
+                is_escaped = false;
+            } else if in_string {
+                is_escaped = byte == b'\\';
+                in_string = byte != b'"';
+            } else if !byte.is_ascii_whitespace() {
+                in_string = byte == b'"';
+                return Some(StructuralByte { byte, position, line });
+            }
         }
-    }
-    found
+        None
+    })
 }
 
-fn strip_trailing_commas(text: &str, tokens: &[StructuralByte]) -> Vec<u8> {
+/// Replaces trailing commas with spaces, so that the parser's errors keep their positions.
+fn strip_trailing_commas(text: &str) -> Vec<u8> {
     let mut bytes = text.as_bytes().to_vec();
-    for (token, next) in tokens.iter().zip(tokens.iter().skip(1)) {
-        let is_trailing_comma = token.byte == b',' && matches!(next.byte, b'}' | b']');
+    let mut tokens = structural_bytes(text).peekable();
+    while let Some(token) = tokens.next() {
+        let is_trailing_comma = token.byte == b','
+            && tokens.peek().is_some_and(|next| matches!(next.byte, b'}' | b']'));
         if is_trailing_comma && let Some(comma) = bytes.get_mut(token.position) {
             *comma = b' ';
         }
@@ -100,14 +100,15 @@ fn strip_trailing_commas(text: &str, tokens: &[StructuralByte]) -> Vec<u8> {
     bytes
 }
 
-fn element_lines(text: &str, tokens: &[StructuralByte]) -> Vec<usize> {
+/// The line number of each element of the top-level `partitions` or `topics` array.
+fn element_lines(text: &str) -> Vec<usize> {
     let mut lines = Vec::new();
     let mut depth = 0_usize;
     let mut previous = b' ';
     // Whether the latest top-level key is `partitions` or `topics`.
     let mut in_list = false;
 
-    for &StructuralByte { byte, position, line } in tokens {
+    for StructuralByte { byte, position, line } in structural_bytes(text) {
         let starts_item = matches!(previous, b'{' | b'[' | b',');
         if starts_item && depth == 1 && byte == b'"' {
             let rest = text.get(position..).unwrap_or_default();
