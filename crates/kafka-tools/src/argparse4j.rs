@@ -116,29 +116,32 @@ impl Grammar {
     pub(crate) fn parse(&self, args: &[String]) -> Result<ParsedArgs, ParseError> {
         let mut parsed = ParsedArgs::default();
         let rest = self.parse_options(&self.tool, args, &mut parsed)?;
-        let tool_error = |message: &str| Err(self.invalid_usage(&self.tool, message.to_owned()));
 
         if self.commands.is_empty() {
-            return if rest.is_empty() {
-                self.check_required(&self.tool, &parsed).map(|()| parsed)
-            } else {
-                tool_error(&unrecognized_arguments_message(rest))
-            };
+            if !rest.is_empty() {
+                return Err(self.usage_error(unrecognized_arguments_message(rest)));
+            }
+        } else {
+            self.parse_subcommand(rest, &mut parsed)?;
         }
 
-        let Some((first, rest)) = rest.split_first() else {
-            return tool_error("too few arguments");
+        self.check_required(&self.tool, &parsed)?;
+        Ok(parsed)
+    }
+
+    /// Parses the subcommand's name and options, which must use up `args`.
+    fn parse_subcommand(&self, args: &[String], parsed: &mut ParsedArgs) -> Result<(), ParseError> {
+        let (name, rest) = match args {
+            [name, rest @ ..] if name != "--" => (name, rest),
+            [] | [_] => return Err(self.usage_error("too few arguments".to_owned())),
+            [_dashes, rest @ ..] => {
+                return Err(self.usage_error(unrecognized_arguments_message(rest)));
+            }
         };
-        if first == "--" {
-            return match rest {
-                [] => tool_error("too few arguments"),
-                rest => tool_error(&unrecognized_arguments_message(rest)),
-            };
-        }
 
-        let command = self.find_command(first)?;
+        let command = self.find_command(name)?;
         parsed.command = command.name;
-        let rest = self.parse_options(command, rest, &mut parsed)?;
+        let rest = self.parse_options(command, rest, parsed)?;
         let rest = match rest.split_first() {
             Some((first, after)) if first == "--" => after,
             _ => rest,
@@ -148,9 +151,7 @@ impl Grammar {
             return Err(self.invalid_usage(command, unrecognized_arguments_message(rest)));
         }
 
-        self.check_required(command, &parsed)?;
-        self.check_required(&self.tool, &parsed)?;
-        Ok(parsed)
+        self.check_required(command, parsed)
     }
 
     /// Parses the command line of a tool that prints its help if it gets no arguments.
@@ -222,6 +223,7 @@ impl Grammar {
         Ok(remaining)
     }
 
+    /// Parses the option `arg`, which may take its values from the start of `rest`. Returns what is left of `rest`.
     fn parse_option<'w>(
         &self,
         spec: &CommandSpec,
@@ -258,6 +260,20 @@ impl Grammar {
             }
         };
 
+        self.store_option(spec, argument, inline, rest, parsed)
+    }
+
+    /// Stores an option's values: `inline`, which was attached to its name, or else the start of `rest`. Returns what
+    /// is left of `rest`.
+    fn store_option<'w>(
+        &self,
+        spec: &CommandSpec,
+        argument: &Argument,
+        inline: Option<&str>,
+        rest: &'w [String],
+        parsed: &mut ParsedArgs,
+    ) -> Result<&'w [String], ParseError> {
+        let invalid = |message| Err(self.invalid_usage(spec, message));
         if argument.value == ValueType::None {
             if let Some(value) = inline {
                 let names = display_name(argument);
@@ -291,6 +307,7 @@ impl Grammar {
         Ok(rest)
     }
 
+    /// Validates and stores one value; a flag has an empty one. `--help` ends parsing with [`ParseError::Help`].
     fn store_value(
         &self,
         spec: &CommandSpec,

@@ -12,7 +12,7 @@ use ottla_protocol::ApiKey;
 use ottla_types::ErrorCode;
 
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::java::sort_in_hash_map_order_by;
+use crate::java::{HASH_MAP_CAPACITY, sort_in_hash_map_order_by};
 
 /// Client configs from a file and from the command line; later entries override earlier ones.
 #[derive(Clone, Debug, Default)]
@@ -128,7 +128,11 @@ fn new_client(options: ClientOptions) -> Client {
     client
 }
 
-fn client_options(bootstrap: &str, properties: &Properties, id: &str) -> ToolResult<ClientOptions> {
+fn client_options(
+    bootstrap: &str,
+    properties: &Properties,
+    default_client_id: &str,
+) -> ToolResult<ClientOptions> {
     if bootstrap.is_empty() {
         return Err(EarlyExit::Exception {
             class: CONFIG_EXCEPTION.to_owned(),
@@ -158,7 +162,10 @@ fn client_options(bootstrap: &str, properties: &Properties, id: &str) -> ToolRes
     options.metadata_max_age =
         properties.millis("metadata.max.age.ms")?.unwrap_or(METADATA_MAX_AGE);
     options.start_patience = startup_timeout(options.api_timeout);
-    properties.get("client.id").unwrap_or(id).clone_into(&mut options.connection.client_id);
+    properties
+        .get("client.id")
+        .unwrap_or(default_client_id)
+        .clone_into(&mut options.connection.client_id);
     Ok(options)
 }
 
@@ -196,7 +203,9 @@ pub(crate) fn admin_for_brokers_or_controllers(
 /// Lists the brokers, or the controllers if the tool bootstrapped from controllers.
 pub(crate) async fn list_nodes(admin: &Admin, controllers: bool) -> ToolResult<Vec<Node>> {
     let mut nodes = describe_cluster(admin, controllers).await?.brokers;
-    sort_in_hash_map_order_by(&mut nodes, 16, |node| node.id.to_wire().cast_unsigned());
+    sort_in_hash_map_order_by(&mut nodes, HASH_MAP_CAPACITY, |node| {
+        node.id.to_wire().cast_unsigned()
+    });
     Ok(nodes)
 }
 

@@ -82,6 +82,14 @@ impl EarlyExit {
         }
     }
 
+    /// Like [`Self::into_message`], but an exception is formatted as `class: message`.
+    pub(crate) fn into_message_with_class(self) -> String {
+        match self {
+            Self::Exception { class, message } => format!("{class}: {message}"),
+            other => other.into_message(),
+        }
+    }
+
     /// Emulates a Java `catch` block. For an exception, calls `handler` with two strings: the bare message, and `class:
     /// message`. Any other exit is returned unchanged.
     pub(crate) fn catch(self, handler: impl FnOnce(String, String) -> Self) -> Self {

@@ -18,6 +18,7 @@ impl<R: BufRead> Lines<R> {
         Self { input, count: 0, is_after_cr: false, has_warned: false }
     }
 
+    /// The next line without its terminator, or `None` at the end of the input.
     fn read_line(&mut self) -> Result<Option<Vec<u8>>> {
         let mut line = Vec::new();
         loop {
@@ -28,10 +29,14 @@ impl<R: BufRead> Lines<R> {
             if buffer.is_empty() {
                 return Ok((!line.is_empty()).then_some(line));
             }
-            if std::mem::take(&mut self.is_after_cr) && buffer.starts_with(b"\n") {
+
+            let completes_crlf = self.is_after_cr && buffer.starts_with(b"\n");
+            self.is_after_cr = false;
+            if completes_crlf {
                 self.input.consume(1);
                 continue;
             }
+
             let part =
                 buffer.split(|byte| matches!(byte, b'\n' | b'\r')).next().unwrap_or_default();
             let terminator = buffer.get(part.len()).copied();

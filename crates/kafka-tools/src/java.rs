@@ -19,6 +19,9 @@ pub(crate) fn partition_hash(topic: &str, partition: PartitionIndex) -> u32 {
     (31 + partition.0).wrapping_mul(31).wrapping_add(hash(topic))
 }
 
+/// The default initial capacity of a Java `HashMap`.
+pub(crate) const HASH_MAP_CAPACITY: usize = 16;
+
 /// Sorts `items` into the iteration order of a `HashMap` with this initial capacity. Keys in the same bucket stay in
 /// insertion order.
 pub(crate) fn sort_in_hash_map_order<T>(

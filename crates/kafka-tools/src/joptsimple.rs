@@ -61,23 +61,25 @@ impl Options {
                 break;
             }
 
-            let (name, inline) = match arg.strip_prefix("--").or_else(|| arg.strip_prefix('-')) {
+            let option = match arg.strip_prefix("--").or_else(|| arg.strip_prefix('-')) {
+                // Positional arguments, including a lone `-`, are ignored.
                 None | Some("") => continue,
-                Some(option) => match option.split_once('=') {
-                    Some((name, value)) => (name, Some(value)),
-                    None => (option, None),
-                },
+                Some(option) => option,
+            };
+            let (name, inline) = match option.split_once('=') {
+                Some((name, "")) => (name, None),
+                Some((name, value)) => (name, Some(value)),
+                None => (option, None),
             };
 
             let spec = specs.iter().chain(&HELP).find(|candidate| candidate.name == name);
             let Some(spec) = spec else {
                 // After a single dash each letter is a separate option.
-                let single = !arg.starts_with("--");
-                let name = if single { name.get(..1).unwrap_or(name) } else { name };
+                let has_single_dash = !arg.starts_with("--");
+                let name = if has_single_dash { name.get(..1).unwrap_or(name) } else { name };
                 return Err(format!("{name} is not a recognized option"));
             };
 
-            let inline = inline.filter(|text| !text.is_empty());
             let value = match spec.argument {
                 ArgumentKind::None => None,
                 ArgumentKind::Required(_) => {
@@ -207,15 +209,16 @@ pub(crate) fn usage(specs: &[OptionSpec]) -> String {
         "{:<OPTION_COLUMN_WIDTH$}Description\n{:<OPTION_COLUMN_WIDTH$}-----------\n",
         "Option", "------"
     );
-    for (left, about) in rows {
-        let mut left = left;
+    for (option, about) in rows {
+        // The option is printed once: beside the first line of its description, or above it if it is too wide.
+        let mut left = option.as_str();
         for line in wrap_lines(about, WIDTH - OPTION_COLUMN_WIDTH) {
             if left.len() >= OPTION_COLUMN_WIDTH {
                 let _ = writeln!(text, "{left}");
-                left.clear();
+                left = "";
             }
             let _ = writeln!(text, "{left:<OPTION_COLUMN_WIDTH$}{line}");
-            left.clear();
+            left = "";
         }
     }
     text

@@ -46,19 +46,19 @@ impl Bucket {
     /// # Errors
     /// The settings cannot work: for example, the directory does not exist.
     pub fn open(config: &BucketConfig, environment: Environment<'_>) -> Result<Self, StoreError> {
+        // An empty variable counts as unset.
         let environment = &|name: &str| environment(name).filter(|value| !value.is_empty());
         let mut attributes = Attributes::new();
 
         match config {
             BucketConfig::Directory(root) => {
                 // It is not created, because a missing directory may be a file system that is not mounted.
-                let store = LocalFileSystem::new_with_prefix(root).ok().zip(Directory::open(root));
-                let missing = || {
-                    StoreError::Failed(format!(
-                        "{root} is not an accessible directory; create or mount it"
-                    ))
+                let store = LocalFileSystem::new_with_prefix(root);
+                let (Ok(store), Some(directory)) = (store, Directory::open(root)) else {
+                    let text = format!("{root} is not an accessible directory; create or mount it");
+                    return Err(StoreError::Failed(text));
                 };
-                let (store, directory) = store.ok_or_else(missing)?;
+
                 let store = store.with_fsync(true).with_automatic_cleanup(true);
                 Ok(Self {
                     store: Arc::new(store),

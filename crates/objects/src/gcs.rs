@@ -35,22 +35,26 @@ fn with_credentials(
     credentials: &GcsCredentials,
     environment: Environment<'_>,
 ) -> Result<GoogleCloudStorageBuilder, String> {
-    let path = match credentials {
-        GcsCredentials::Anonymous => {
-            return Ok(builder.with_bearer_token("").with_skip_signature(true));
-        }
-        GcsCredentials::Json(json) => {
-            return Ok(match access_token(json.expose()) {
-                Some(token) => builder.with_bearer_token(token),
-                None => builder.with_service_account_key(json.expose()),
-            });
-        }
-        GcsCredentials::File(path) => Some(path.clone()),
-        _ => environment("GOOGLE_APPLICATION_CREDENTIALS"),
-    };
+    match credentials {
+        GcsCredentials::Anonymous => Ok(builder.with_bearer_token("").with_skip_signature(true)),
+        GcsCredentials::Json(json) => match access_token(json.expose()) {
+            Some(token) => Ok(builder.with_bearer_token(token)),
+            None => Ok(builder.with_service_account_key(json.expose())),
+        },
+        GcsCredentials::File(path) => with_credentials_file(builder, path.clone()),
+        _ => match environment("GOOGLE_APPLICATION_CREDENTIALS") {
+            Some(path) => with_credentials_file(builder, path),
+            // The library then tries gcloud's file, and the instance.
+            None => Ok(builder),
+        },
+    }
+}
 
-    // The library then tries gcloud's file, and the instance.
-    let Some(path) = path else { return Ok(builder) };
+/// The file holds a service account key, user credentials, or an access token.
+fn with_credentials_file(
+    builder: GoogleCloudStorageBuilder,
+    path: String,
+) -> Result<GoogleCloudStorageBuilder, String> {
     let json = read(&path)?;
     if access_token(&json).is_none() {
         let is_service_account = json.contains("\"private_key\"");
@@ -61,6 +65,7 @@ fn with_credentials(
         });
     }
 
+    // An access token is short-lived, so the file is read again to pick up its replacement.
     let reloaded = ReloadedCredentials::open(move || {
         access_token(&read(&path)?)
             .map(|bearer| GcpCredential { bearer })

@@ -13,7 +13,10 @@ use crate::errors::{parse_key, to_failure};
 
 const PAGE_KEYS_MAX: usize = 1000;
 
-/// One such key fails its whole page. The pages then shrink until it comes first, and the listing continues after it.
+/// Calls `found` with each key below `prefix`.
+///
+/// A key that `object_store` cannot represent fails its whole page. The pages then shrink until that key is alone on
+/// one, the listing continues after it, and the pages grow again.
 pub(crate) async fn list_pages(
     store: &dyn PaginatedListStore,
     prefix: &str,
@@ -40,7 +43,7 @@ pub(crate) async fn list_pages(
             }
             Err(error) => match invalid_key(&error) {
                 Some(_) if page_keys > 1 => page_keys = page_keys.div_ceil(8),
-                // A store that ignores the offset returns the same key again.
+                // Skip the key. If it is not after the offset, the store ignores offsets, and a retry would never end.
                 Some(key) if Some(key) > options.offset.as_deref() => {
                     options.offset = Some(key.to_owned());
                     options.page_token = None;

@@ -27,7 +27,7 @@ pub(crate) fn open(
     config: &S3Config,
     environment: Environment<'_>,
 ) -> Result<AmazonS3, StoreError> {
-    let first = |names: [&str; 2]| names.into_iter().find_map(environment);
+    let first_variable = |names: [&str; 2]| names.into_iter().find_map(environment);
     let mut connection = config.connection.clone();
     connection.ca_file = connection.ca_file.or_else(|| environment("AWS_CA_BUNDLE"));
 
@@ -37,21 +37,27 @@ pub(crate) fn open(
         .with_retry(retry_config(config.retry_timeout))
         .with_allow_http(true);
     if let Some(region) =
-        config.region.clone().or_else(|| first(["AWS_REGION", "AWS_DEFAULT_REGION"]))
+        config.region.clone().or_else(|| first_variable(["AWS_REGION", "AWS_DEFAULT_REGION"]))
     {
         builder = builder.with_region(region);
     }
 
-    let endpoint =
-        config.endpoint.clone().or_else(|| first(["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]));
+    let endpoint = config
+        .endpoint
+        .clone()
+        .or_else(|| first_variable(["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]));
     // Amazon's certificate does not match a host name with a bucket that contains a dot.
     let path_style =
         config.path_style.unwrap_or_else(|| endpoint.is_some() || config.bucket.contains('.'));
     builder = builder.with_virtual_hosted_style_request(!path_style);
     if let Some(endpoint) = endpoint.as_deref().map(|url| url.trim_end_matches('/')) {
-        let with_bucket = || endpoint.replacen("://", &format!("://{}.", config.bucket), 1);
-        builder =
-            builder.with_endpoint(if path_style { endpoint.to_owned() } else { with_bucket() });
+        let url = if path_style {
+            endpoint.to_owned()
+        } else {
+            // A virtual-hosted request has the bucket in its host name.
+            endpoint.replacen("://", &format!("://{}.", config.bucket), 1)
+        };
+        builder = builder.with_endpoint(url);
     }
 
     if config.sends_checksums {
@@ -91,18 +97,27 @@ fn with_credentials(
 
     let is_set = |name: &str| environment(name).is_some();
     let has_web_identity = is_set("AWS_WEB_IDENTITY_TOKEN_FILE") && is_set("AWS_ROLE_ARN");
-    let default_path = || Some(format!("{}/.aws/credentials", environment("HOME")?));
-    if let Some(path) = environment("AWS_SHARED_CREDENTIALS_FILE").or_else(default_path)
-        && !has_web_identity
-    {
-        let name = environment("AWS_PROFILE").unwrap_or_else(|| "default".to_owned());
-        let file = CredentialsFile::Profile { path, name };
-        if is_set("AWS_PROFILE") || is_set("AWS_SHARED_CREDENTIALS_FILE") || file.read().is_ok() {
-            return with_file(builder, file);
-        }
+    if !has_web_identity && let Some(file) = profile_file(environment) {
+        return with_file(builder, file);
     }
 
     with_temporary_credentials(builder, has_web_identity, environment)
+}
+
+/// The profile that the environment selects, or else the default profile if it can be read.
+fn profile_file(environment: Environment<'_>) -> Option<CredentialsFile> {
+    let path = environment("AWS_SHARED_CREDENTIALS_FILE");
+    let name = environment("AWS_PROFILE");
+    let is_explicit = path.is_some() || name.is_some();
+
+    let path = match path {
+        Some(path) => path,
+        None => format!("{}/.aws/credentials", environment("HOME")?),
+    };
+    let name = name.unwrap_or_else(|| "default".to_owned());
+    let file = CredentialsFile::Profile { path, name };
+
+    (is_explicit || file.read().is_ok()).then_some(file)
 }
 
 fn with_file(builder: AmazonS3Builder, file: CredentialsFile) -> Result<AmazonS3Builder, String> {

@@ -126,7 +126,7 @@ impl<'a> Translator<'a> {
             return self.repeat(&operator);
         }
 
-        // RE2/J also rejects a repetition of a literal `{`.
+        // A `{` without counts is a literal, but RE2/J rejects a repetition after it as if it were nested.
         self.follows_repetition = first == '{';
         let flags = self.scanner.flags;
 
@@ -135,7 +135,8 @@ impl<'a> Translator<'a> {
             ')' => self.close_group()?,
             '\\' => self.translate_escape()?,
             '[' => {
-                let class = class::translate(&mut self.scanner, 0)?;
+                let depth = 0;
+                let class = class::translate(&mut self.scanner, depth)?;
                 self.push_characters(&class);
             }
             '|' => {
@@ -258,6 +259,7 @@ impl<'a> Translator<'a> {
         Ok(Some(operator))
     }
 
+    /// Applies a repetition operator to the last operand, and consumes a lazy `?` or possessive `+` after it.
     fn repeat(&mut self, operator: &str) -> Result<(), PatternError> {
         let is_java = self.scanner.is_java();
         let is_lazy = self.scanner.skip("?");
@@ -295,32 +297,18 @@ impl<'a> Translator<'a> {
             self.output.push(')');
         }
 
-        self.operand = (!is_java).then_some(Operand { start, repetitions: repetitions + 1 });
+        // Only in RE2 can a later operator repeat the result.
+        self.operand =
+            if is_java { None } else { Some(Operand { start, repetitions: repetitions + 1 }) };
         self.follows_repetition = true;
         Ok(())
     }
 
     fn open_group(&mut self) -> Result<(), PatternError> {
         let outer_flags = self.scanner.flags;
-        let is_java = self.scanner.is_java();
-
-        let backtracking = BACKTRACKING_GROUPS.iter().find(|it| self.scanner.rest.starts_with(*it));
-
-        let opening = if is_java && let Some(prefix) = backtracking {
-            if !self.may_backtrack() {
-                return Err(PatternError("look-around and atomic groups are not supported"));
-            }
-            self.scanner.skip(prefix);
-            format!("({prefix}")
-        } else if self.scanner.skip("?<") || (!is_java && self.scanner.skip("?P<")) {
-            let name = self.parse_group_name()?;
-            self.open_capture_group(format!("(?P<{name}>"))
-        } else if !self.scanner.skip("?") {
-            self.open_capture_group("(".to_owned())
-        } else if self.parse_flags()? {
-            "(?:".to_owned()
-        } else {
-            if is_java {
+        let Some(opening) = self.parse_group_opening()? else {
+            // In Java, flags separate a later repetition from the operand before them.
+            if self.scanner.is_java() {
                 self.operand = None;
             }
             return Ok(());
@@ -333,6 +321,33 @@ impl<'a> Translator<'a> {
         self.output += &opening;
         self.operand = None;
         Ok(())
+    }
+
+    /// Consumes what follows a `(`, and returns the translated opening. Returns `None` for flags that stand alone, such
+    /// as `(?i)`, which open no group.
+    fn parse_group_opening(&mut self) -> Result<Option<String>, PatternError> {
+        let is_java = self.scanner.is_java();
+
+        let backtracking = BACKTRACKING_GROUPS.iter().find(|it| self.scanner.rest.starts_with(*it));
+        if is_java && let Some(prefix) = backtracking {
+            if !self.may_backtrack() {
+                return Err(PatternError("look-around and atomic groups are not supported"));
+            }
+            self.scanner.skip(prefix);
+            return Ok(Some(format!("({prefix}")));
+        }
+
+        if self.scanner.skip("?<") || (!is_java && self.scanner.skip("?P<")) {
+            let name = self.parse_group_name()?;
+            return Ok(Some(self.open_capture_group(format!("(?P<{name}>"))));
+        }
+
+        if self.scanner.skip("?") {
+            let opens_group = self.parse_flags()?;
+            return Ok(opens_group.then(|| "(?:".to_owned()));
+        }
+
+        Ok(Some(self.open_capture_group("(".to_owned())))
     }
 
     fn open_capture_group(&mut self, opening: String) -> String {

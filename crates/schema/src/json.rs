@@ -55,18 +55,34 @@ impl Decoder<'_> {
         }
 
         if self.flexible {
-            for _ in 0..reader.uvarint(FIELD)? {
-                let tag = reader.uvarint(FIELD)?;
-                let len = usize::try_from(reader.uvarint(FIELD)?).unwrap_or(usize::MAX);
-                let mut inner = Reader::new(reader.bytes_exact(FIELD, len)?);
-                let mut tagged = fields.iter().zip(&mut values);
-                if let Some((field, value)) = tagged.find(|(field, _)| self.tag(field) == Some(tag))
-                {
-                    *value = Some(self.read_field(field, &mut inner)?);
-                }
+            self.read_tagged_fields(fields, &mut values, reader)?;
+        }
+        Ok(self.struct_to_json(fields, values))
+    }
+
+    /// Stores each tagged field in `values`, which has a slot for each of `fields`. Skips unknown tags.
+    fn read_tagged_fields(
+        &self,
+        fields: &[Field],
+        values: &mut [Option<Value>],
+        reader: &mut Reader,
+    ) -> Result<(), DecodeError> {
+        let count = reader.uvarint(FIELD)?;
+        for _ in 0..count {
+            let tag = reader.uvarint(FIELD)?;
+            let len = usize::try_from(reader.uvarint(FIELD)?).unwrap_or(usize::MAX);
+            let mut inner = Reader::new(reader.bytes_exact(FIELD, len)?);
+
+            let mut slots = fields.iter().zip(values.iter_mut());
+            if let Some((field, value)) = slots.find(|(field, _)| self.tag(field) == Some(tag)) {
+                *value = Some(self.read_field(field, &mut inner)?);
             }
         }
+        Ok(())
+    }
 
+    /// A value is `None` if its field was not in the input.
+    fn struct_to_json(&self, fields: &[Field], values: Vec<Option<Value>>) -> Value {
         let mut object = Map::new();
         for (field, value) in fields.iter().zip(values) {
             match self.style {
@@ -85,7 +101,7 @@ impl Decoder<'_> {
             }
         }
 
-        Ok(Value::Object(object))
+        Value::Object(object)
     }
 
     fn fields(&self, name: &str) -> &[Field] {

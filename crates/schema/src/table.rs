@@ -185,8 +185,7 @@ impl Message {
 /// Returns an error for the first invalid line.
 pub fn parse(text: &str) -> Result<Vec<Message>, SchemaError> {
     let mut messages: Vec<Message> = Vec::new();
-    // The stack of open structs, as (indentation of their fields, index in `Message::structs`).
-    let mut open: Vec<(usize, usize)> = Vec::new();
+    let mut open: Vec<OpenStruct> = Vec::new();
     for (at, line) in text.lines().enumerate() {
         let trimmed = line.trim_start();
         if trimmed.is_empty() || trimmed.starts_with('#') {
@@ -218,37 +217,45 @@ pub fn parse(text: &str) -> Result<Vec<Message>, SchemaError> {
     Ok(messages)
 }
 
+/// A struct to which the next lines may add fields.
+struct OpenStruct {
+    /// The indentation of its fields, in spaces.
+    indent: usize,
+    /// Its position in [`Message::structs`].
+    index: usize,
+}
+
+/// Adds a line to the last message, or starts a message. `open` holds the enclosing structs, innermost last.
 fn add_line(
     messages: &mut Vec<Message>,
-    open: &mut Vec<(usize, usize)>,
+    open: &mut Vec<OpenStruct>,
     line: &str,
 ) -> ParseResult<()> {
     let words: Vec<&str> = line.split_whitespace().collect();
     let indent = line.len() - line.trim_start().len();
     if indent == 0 {
         messages.push(parse_message_header(&words)?);
-        *open = vec![(2, 0)];
+        // The first struct is the message's own body.
+        *open = vec![OpenStruct { indent: 2, index: 0 }];
         return Ok(());
     }
 
     let message = messages.last_mut().ok_or("field before the first message")?;
-    while open.last().is_some_and(|(level, _)| *level > indent) {
+    while open.last().is_some_and(|innermost| innermost.indent > indent) {
         open.pop();
     }
 
     if words.first() == Some(&"struct") {
         let name = words.get(1).ok_or("struct has no name")?;
-        open.push((indent + 2, find_or_add_struct(message, name)));
+        open.push(OpenStruct { indent: indent + 2, index: find_or_add_struct(message, name) });
         return Ok(());
     }
 
     let field = parse_field(&words)?;
-    let (_, struct_index) = *open.last().ok_or("field outside any struct")?;
+    let struct_index = open.last().ok_or("field outside any struct")?.index;
     if let Some(name) = field.ty.struct_name() {
         // The struct's fields may follow, indented two more spaces, or come later under a `struct` line.
-        let inner = message.structs.iter().position(|inner| inner.name == name);
-        let inner = inner.unwrap_or_else(|| find_or_add_struct(message, name));
-        open.push((indent + 2, inner));
+        open.push(OpenStruct { indent: indent + 2, index: find_or_add_struct(message, name) });
     }
     message.structs.get_mut(struct_index).ok_or("field outside any struct")?.fields.push(field);
     Ok(())

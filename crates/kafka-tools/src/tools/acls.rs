@@ -146,9 +146,10 @@ fn check_options(options: &Options) -> Result<(), String> {
         "The --idempotent option is only available if --producer is set",
     )?;
 
-    let has_producer_resources = !has("producer") && (has("cluster") || has("transactional-id"));
+    let has_unused_producer_resources =
+        !has("producer") && (has("cluster") || has("transactional-id"));
     fail_if(
-        has("consumer") && (!has("topic") || !has("group") || has_producer_resources),
+        has("consumer") && (!has("topic") || !has("group") || has_unused_producer_resources),
         "With --consumer you must specify a --topic and a --group and no --cluster or \
          --transactional-id option should be specified.",
     )

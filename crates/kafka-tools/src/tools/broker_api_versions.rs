@@ -58,6 +58,7 @@ fn metadata_failure_exception(client: &Client) -> EarlyExit {
 /// Formats a broker's API versions, each with the highest version that a Kafka 4.3 client can use.
 fn format_api_versions(response: &ApiVersionsResponse) -> String {
     let mut lines = BTreeMap::new();
+    // Every API starts as unsupported; the loop below replaces the lines of those in the response.
     for api in ApiKey::all().filter(|api| api.on_broker()) {
         if latest_usable_version(api).is_some() {
             lines.insert(api.key(), format!("{}({}): UNSUPPORTED", api.name(), api.key()));

@@ -5,7 +5,7 @@ use ottla_client::{Admin, AlterOp, ConfigAlteration, ConfigResource, ResourceTyp
 use crate::connect::{Properties, admin};
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::handle_help_or_version;
-use crate::java::sort_in_hash_map_order;
+use crate::java::{HASH_MAP_CAPACITY, sort_in_hash_map_order};
 use crate::joptsimple::{OptionSpec, Options, flag, option_with_argument};
 use crate::output::print_line;
 
@@ -147,7 +147,7 @@ async fn list_or_describe(admin: &Admin, options: &Options) -> ToolResult<()> {
     for resource in resources {
         print_line(&format!("Client metrics configs for {} are:", resource.name));
         let mut configs = admin.describe_configs(&resource, None, false).await?;
-        sort_in_hash_map_order(&mut configs, 16, |config| &config.name);
+        sort_in_hash_map_order(&mut configs, HASH_MAP_CAPACITY, |config| &config.name);
         for config in configs {
             print_line(&format!("  {}={}", config.name, config.value.as_deref().unwrap_or("null")));
         }

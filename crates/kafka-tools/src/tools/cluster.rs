@@ -82,21 +82,22 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
 
     let file = args.value("config").or_else(|| args.value("command-config"));
     let properties = Properties::load_optional(file)?;
-    let controllers = args.has("bootstrap-controller");
+    let use_controllers = args.has("bootstrap-controller");
     let bootstrap = args.value("bootstrap-server").or_else(|| args.value("bootstrap-controller"));
     let admin = admin(bootstrap.unwrap_or_default(), &properties, "adminclient-1")?;
 
     match args.command {
         "cluster-id" => {
-            let id = describe_cluster(&admin, controllers).await.map_err(report_with_class)?.id;
+            let id = describe_cluster(&admin, use_controllers).await.map_err(report_with_class)?.id;
             print_line(&format!("Cluster ID: {id}"));
             Ok(())
         }
-        "unregister" => unregister(&admin, &args, controllers).await,
+        "unregister" => unregister(&admin, &args, use_controllers).await,
         "unregister-controller" => {
-            unregister_controller(&admin, &args, controllers).await.map_err(report_with_class)
+            unregister_controller(&admin, &args, use_controllers).await.map_err(report_with_class)
         }
-        _ => list(&admin, &args, controllers).await,
+        // The remaining command is `list-endpoints`.
+        _ => list(&admin, &args, use_controllers).await,
     }
 }
 
@@ -143,22 +144,22 @@ async fn unregister_controller(
     Ok(())
 }
 
-async fn list(admin: &Admin, args: &ParsedArgs, controllers: bool) -> ToolResult<()> {
-    let fenced = args.has("include-fenced-brokers");
-    if fenced && controllers {
+async fn list(admin: &Admin, args: &ParsedArgs, use_controllers: bool) -> ToolResult<()> {
+    let include_fenced = args.has("include-fenced-brokers");
+    if include_fenced && use_controllers {
         return Err(EarlyExit::illegal_argument(
             "The option --include-fenced-brokers is only supported with --bootstrap-server option",
         ));
     }
 
-    let mut nodes = match list_nodes(admin, controllers).await {
+    let mut nodes = match list_nodes(admin, use_controllers).await {
         Ok(nodes) => nodes,
         Err(exit) if exit.has_error_code(ErrorCode::UnsupportedVersion) => {
             return Err(exit.catch(|message, _| EarlyExit::success(message)));
         }
         Err(exit) => return Err(report_with_class(exit)),
     };
-    nodes.retain(|node| fenced || !node.fenced);
+    nodes.retain(|node| include_fenced || !node.fenced);
 
     let longest = nodes.iter().map(|node| node.address.host.len()).max();
     let host_width = longest.unwrap_or(100);
@@ -166,7 +167,7 @@ async fn list(admin: &Admin, args: &ParsedArgs, controllers: bool) -> ToolResult
     let rack_width = racks.map(str::len).max().unwrap_or(10);
     let line = |id: &str, host: &str, port: &str, rack: &str, state: &str, kind: &str| {
         let start = format!("{id:<10} {host:<host_width$} {port:<10} {rack:<rack_width$}");
-        if controllers {
+        if use_controllers {
             print_line(&format!("{start} {kind:<15}"));
         } else {
             print_line(&format!("{start} {state:<10} {kind:<15}"));
@@ -174,7 +175,7 @@ async fn list(admin: &Admin, args: &ParsedArgs, controllers: bool) -> ToolResult
     };
 
     line("ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE");
-    let kind = if controllers { "controller" } else { "broker" };
+    let kind = if use_controllers { "controller" } else { "broker" };
     for node in nodes {
         let state = if node.fenced { "fenced" } else { "unfenced" };
         let id = node.id.to_string();

@@ -348,6 +348,8 @@ fn check_names(options: &Options, entities: &Entities) -> ToolResult<()> {
         let text = "Only one of --bootstrap-server or --bootstrap-controller can be specified";
         return Err(EarlyExit::illegal_argument(text));
     }
+
+    // An empty name stands for the default entity.
     if entities.names.iter().all(String::is_empty) {
         return Ok(());
     }
@@ -365,8 +367,10 @@ fn check_names(options: &Options, entities: &Entities) -> ToolResult<()> {
 
     if kind == "ips" {
         for flag in ["entity-name", "ip"] {
-            let unknown = |ip: &&str| !ip.is_empty() && (*ip, 0).to_socket_addrs().is_err();
-            if let Some(ip) = options.value(flag)?.filter(unknown) {
+            if let Some(ip) = options.value(flag)?
+                && !ip.is_empty()
+                && !is_resolvable(ip)
+            {
                 return Err(EarlyExit::illegal_argument(format!(
                     "The entity name for {kind} must be a valid IP or resolvable host, but it is: {ip}"
                 )));
@@ -375,6 +379,11 @@ fn check_names(options: &Options, entities: &Entities) -> ToolResult<()> {
     }
 
     Ok(())
+}
+
+fn is_resolvable(host: &str) -> bool {
+    let any_port = 0;
+    (host, any_port).to_socket_addrs().is_ok()
 }
 
 fn check_describe(options: &Options, entities: &Entities) -> ToolResult<()> {

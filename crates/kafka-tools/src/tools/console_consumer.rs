@@ -179,19 +179,7 @@ impl ConsumerSettings {
         let start_position = start_position(options)?;
         let timeout: Option<i64> = options.number("timeout-ms")?;
         let max: Option<i32> = options.number("max-messages")?;
-
-        let level = options.value("isolation-level")?.or_else(|| properties.get("isolation.level"));
-        let read_committed = match level.unwrap_or("read_uncommitted").trim() {
-            "read_committed" => true,
-            "read_uncommitted" => false,
-            other => {
-                return Err(EarlyExit::fail_with_stderr(format!(
-                    "Unknown error when running consumer: org.apache.kafka.common.config.ConfigException: \
-                     Invalid value {other} for configuration isolation.level: String must be one of: \
-                     read_committed, read_uncommitted"
-                )));
-            }
-        };
+        let read_committed = is_read_committed(options, &properties)?;
 
         let text = |name: &str| -> ToolResult<Option<String>> {
             Ok(options.value(name)?.map(str::to_owned))
@@ -205,6 +193,7 @@ impl ConsumerSettings {
             start_position,
             reset,
             group,
+            // A negative count or timeout means no limit.
             max_messages: max.and_then(|max| u64::try_from(max).ok()),
             timeout: timeout
                 .and_then(|millis| u64::try_from(millis).ok())
@@ -214,6 +203,19 @@ impl ConsumerSettings {
             properties,
             formatter: formatter(options)?,
         })
+    }
+}
+
+fn is_read_committed(options: &Options, properties: &Properties) -> ToolResult<bool> {
+    let level = options.value("isolation-level")?.or_else(|| properties.get("isolation.level"));
+    match level.unwrap_or("read_uncommitted").trim() {
+        "read_committed" => Ok(true),
+        "read_uncommitted" => Ok(false),
+        other => Err(EarlyExit::fail_with_stderr(format!(
+            "Unknown error when running consumer: org.apache.kafka.common.config.ConfigException: \
+             Invalid value {other} for configuration isolation.level: String must be one of: \
+             read_committed, read_uncommitted"
+        ))),
     }
 }
 
@@ -500,6 +502,8 @@ async fn selected_topics(settings: &ConsumerSettings, client: &Client) -> ToolRe
         .collect())
 }
 
+/// Prints records until a limit, a signal or an error, then closes the consumer. The caller reports `count` in every
+/// case.
 async fn consume(settings: &ConsumerSettings, count: &mut u64) -> ToolResult<()> {
     let mut signals = EnforcedSignals::new()?;
     let mut deadline = settings.timeout.map(|timeout| Instant::now() + timeout);
@@ -509,10 +513,13 @@ async fn consume(settings: &ConsumerSettings, count: &mut u64) -> ToolResult<()>
         code = signals.next() => return Err(EarlyExit::from_signal(code)),
     };
 
+    // The loop sets these for the `close` call after it.
     let mut result = Ok(());
     let mut close_timeout = CLOSE_TIMEOUT;
-    let mut outage = Outage::default();
+    // Records that were polled but not printed, and so must not be committed.
     let mut unread = Vec::new();
+
+    let mut outage = Outage::default();
     while settings.max_messages.is_none_or(|max| *count < max) {
         // `--timeout-ms` covers every wait: for records, for the group coordinator, and for an unreachable broker.
         let polled = tokio::select! {
@@ -541,9 +548,11 @@ async fn consume(settings: &ConsumerSettings, count: &mut u64) -> ToolResult<()>
         }
 
         deadline = settings.timeout.map(|timeout| Instant::now() + timeout);
-        let count_to_print = settings.max_messages.map_or(u64::MAX, |max| max - *count);
-        let to_print = polled.iter().take(usize::try_from(count_to_print).unwrap_or(usize::MAX));
-        let (printed, flow) = print_records(settings, to_print);
+        let print_limit = match settings.max_messages {
+            Some(max) => usize::try_from(max - *count).unwrap_or(usize::MAX),
+            None => polled.len(),
+        };
+        let (printed, flow) = print_records(settings, polled.iter().take(print_limit));
         *count += printed as u64;
         unread = polled.into_iter().skip(printed).collect();
 

@@ -160,6 +160,17 @@ fn merge_options(options: &Options, properties: &mut Properties) -> ToolResult<(
     };
     properties.set("compression.type", codec);
 
+    // These options have no effect, but their values must be numbers.
+    for option in [
+        "message-send-max-retries",
+        "retry-backoff-ms",
+        "metadata-expiry-ms",
+        "max-memory-bytes",
+        "socket-buffer-size",
+    ] {
+        options.number::<i64>(option)?;
+    }
+
     let mappings = [
         ("timeout", "linger.ms", "1000"),
         ("request-required-acks", "acks", "-1"),
@@ -168,13 +179,8 @@ fn merge_options(options: &Options, properties: &mut Properties) -> ToolResult<(
         ("batch-size", "batch.size", "16384"),
         ("max-partition-memory-bytes", "batch.size", "16384"),
     ];
-
-    let numeric_options = ["message-send-max-retries", "retry-backoff-ms", "metadata-expiry-ms"];
-    for option in numeric_options.into_iter().chain(["max-memory-bytes", "socket-buffer-size"]) {
-        options.number::<i64>(option)?;
-    }
-
     for (option, key, default) in mappings {
+        // All values must be numbers, except that `acks` may be `all`.
         if option != "request-required-acks" {
             options.number::<i64>(option)?;
         }
@@ -246,6 +252,7 @@ async fn produce(setup: ProducerSettings) -> ToolResult<()> {
     let options = producer_options(&setup.producer)?;
 
     let mut properties = setup.producer.clone();
+    // The client has one timeout for blocking calls, which takes the place of `max.block.ms`.
     if let Some(max_block) = properties.get("max.block.ms").map(str::to_owned) {
         properties.set("default.api.timeout.ms", &max_block);
     }
@@ -310,22 +317,8 @@ impl RecordSender {
         let sizes = [&record.key, &record.value].map(|part| part.as_ref().map(bytes::Bytes::len));
         match self.producer.send(&self.setup.topic, record).await {
             Ok(delivery) if self.setup.sync => {
-                match tokio::time::timeout(MAX_ACK_WAIT, delivery).await {
-                    Ok(Ok(Err(error))) => {
-                        let text = format!("java.util.concurrent.ExecutionException: {error}");
-                        return Err(EarlyExit::fail_with_stderr(format!(
-                            "{text} (line {})",
-                            self.line
-                        )));
-                    }
-                    Ok(Ok(Ok(_))) => self.stats.delivered += 1,
-                    Ok(Err(_)) | Err(_) => {
-                        return Err(EarlyExit::fail_with_stderr(format!(
-                            "the record on input line {} was not acknowledged",
-                            self.line
-                        )));
-                    }
-                }
+                wait_for_acknowledgement(delivery, self.line).await?;
+                self.stats.delivered += 1;
             }
             Ok(delivery) => {
                 self.pending.push_back(PendingRecord { line: self.line, sizes, delivery })
@@ -371,6 +364,20 @@ impl RecordSender {
             }
         }
     }
+}
+
+async fn wait_for_acknowledgement(delivery: Delivery, line: u64) -> ToolResult<()> {
+    // The wait fails if it times out, or if the producer drops the record without an outcome.
+    let Ok(Ok(outcome)) = tokio::time::timeout(MAX_ACK_WAIT, delivery).await else {
+        let text = format!("the record on input line {line} was not acknowledged");
+        return Err(EarlyExit::fail_with_stderr(text));
+    };
+
+    if let Err(error) = outcome {
+        let text = format!("java.util.concurrent.ExecutionException: {error} (line {line})");
+        return Err(EarlyExit::fail_with_stderr(text));
+    }
+    Ok(())
 }
 
 /// Whether to stop producing, because every later record would also block and then fail with this error.

@@ -107,9 +107,11 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
 
     let mut properties = consumer_properties(&options, "consumer-config")?;
     properties.set("bootstrap.servers", options.value("bootstrap-server")?.unwrap_or_default());
-    let group = group_id(&options, &properties, false)?.unwrap_or_else(|| DEFAULT_ID.to_owned());
+    let has_partition = false;
+    let group =
+        group_id(&options, &properties, has_partition)?.unwrap_or_else(|| DEFAULT_ID.to_owned());
     let formatter = formatter(&options)?;
-    let mut member = new_share_consumer(&properties, DEFAULT_ID, &group, topic)?.1;
+    let (_, mut member) = new_share_consumer(&properties, DEFAULT_ID, &group, topic)?;
 
     let mut count = 0;
     let result = consume(&mut member, &options, &formatter, &mut count).await;
@@ -138,14 +140,16 @@ pub(super) fn new_share_consumer(
     Ok((client.clone(), ShareConsumer::new(client, group, vec![topic.to_owned()], settings.share)))
 }
 
+/// Prints and acknowledges records until a limit, a signal or an error. The caller reports `count` in every case.
 async fn consume(
     member: &mut ShareConsumer,
     options: &Options,
     formatter: &Formatter,
     count: &mut u64,
 ) -> ToolResult<()> {
-    let limit = |name| {
-        Ok::<_, EarlyExit>(options.number::<i32>(name)?.and_then(|it| u64::try_from(it).ok()))
+    // A negative value means no limit.
+    let limit = |name| -> ToolResult<Option<u64>> {
+        Ok(options.number::<i32>(name)?.and_then(|value| u64::try_from(value).ok()))
     };
     let max_messages = limit("max-messages")?.unwrap_or(u64::MAX);
     let idle_timeout = limit("timeout-ms")?.map(Duration::from_millis);
@@ -165,18 +169,19 @@ async fn consume(
             () = sleep_until_deadline(idle_timeout.map(|idle| last_received + idle)) => break,
         };
 
-        for record in
-            records.iter().take(usize::try_from(max_messages - *count).unwrap_or(usize::MAX))
-        {
+        let remaining = usize::try_from(max_messages - *count).unwrap_or(usize::MAX);
+        for record in records.iter().take(remaining) {
             last_received = Instant::now();
             *count += 1;
 
             let mut line = Vec::new();
             match formatter.write(&record.record, Some(record.deliveries), &mut line) {
-                Ok(()) if print_bytes(&line) => member.acknowledge(record, acknowledgement),
                 Ok(()) => {
-                    print_error("Unable to write to standard out, closing consumer.");
-                    return Ok(());
+                    if !print_bytes(&line) {
+                        print_error("Unable to write to standard out, closing consumer.");
+                        return Ok(());
+                    }
+                    member.acknowledge(record, acknowledgement);
                 }
                 Err(_) if options.has("reject-message-on-error") => {
                     member.acknowledge(record, Acknowledgement::Reject)

@@ -13,7 +13,7 @@ use ottla_types::{ErrorCode, PartitionIndex};
 use crate::connect::{Properties, admin};
 use crate::early_exit::{EarlyExit, ToolResult, default_message, option_exception};
 use crate::handle_help_or_version;
-use crate::java::sort_in_hash_map_order;
+use crate::java::{HASH_MAP_CAPACITY, sort_in_hash_map_order};
 use crate::joptsimple::{ArgumentKind, OptionSpec, Options, flag, option_with_argument};
 use crate::missing_topics::hint_missing_topics;
 use crate::output::{capitalized, print_error, print_line};
@@ -298,7 +298,7 @@ async fn consumer_groups(admin: &Admin) -> Result<Vec<GroupListing>, ClientError
     let mut groups = admin.list_groups().await?;
     groups.retain(|group| ["", "consumer"].contains(&group.protocol_type.as_str()));
     groups.retain(|group| !["share", "streams"].contains(&group.kind.to_lowercase().as_str()));
-    sort_in_hash_map_order(&mut groups, 16, |group| &group.id);
+    sort_in_hash_map_order(&mut groups, HASH_MAP_CAPACITY, |group| &group.id);
     Ok(groups)
 }
 
@@ -315,7 +315,7 @@ async fn distinct_selected_groups(admin: &Admin, options: &Options) -> ToolResul
     let mut groups = selected_groups(admin, options).await?;
     let mut seen = HashSet::new();
     groups.retain(|group| seen.insert(group.clone()));
-    sort_in_hash_map_order(&mut groups, 16, |group| group);
+    sort_in_hash_map_order(&mut groups, HASH_MAP_CAPACITY, |group| group);
     Ok(groups)
 }
 
@@ -454,15 +454,18 @@ pub(super) async fn delete_offsets(
         }
     }
 
+    // The summary reflects only the deletions; a failed topic lookup appears only in the table.
     let mut first_error = None;
     for (topic, indexes) in topics {
         for index in indexes {
-            let mut reason = None;
-            if let Err(failure) = admin.delete_group_offsets(group, &topic, &[index]).await {
-                let code = failure.code().unwrap_or(ErrorCode::UnknownServerError);
-                first_error.get_or_insert(code);
-                reason = Some(EarlyExit::execution_exception(failure).into_message());
-            }
+            let reason = match admin.delete_group_offsets(group, &topic, &[index]).await {
+                Ok(()) => None,
+                Err(failure) => {
+                    let code = failure.code().unwrap_or(ErrorCode::UnknownServerError);
+                    first_error.get_or_insert(code);
+                    Some(EarlyExit::execution_exception(failure).into_message())
+                }
+            };
             results.insert((topic.clone(), Some(index)), reason);
         }
     }

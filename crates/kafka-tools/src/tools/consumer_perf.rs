@@ -91,66 +91,26 @@ pub(crate) async fn run(arguments: &[String]) -> ToolResult<()> {
     handle_help_or_version(&options, "This tool is used to verify the consumer performance.")?;
     let (mut consumer, client_id) = new_consumer(&options)?;
 
-    let num_records: u64 =
-        options.number("num-records")?.or(options.number("messages")?).unwrap_or_default();
-    let timeout: i64 = options.number("timeout")?.unwrap_or(10_000);
-    let interval: i64 = options.number("reporting-interval")?.unwrap_or(5000);
-    let format = to_strftime(options.value("date-format")?.unwrap_or("yyyy-MM-dd HH:mm:ss:SSS"))?;
-    let is_detailed = options.has("show-detailed-stats");
+    let benchmark = Benchmark::new(&options)?;
 
     if !options.has("hide-header") {
         print_line(&format!(
             "{}, data.consumed.in.MB, MB.sec, data.consumed.in.nMsg, nMsg.sec, rebalance.time.ms, fetch.time.ms, fetch.MB.sec, fetch.nMsg.sec",
-            if is_detailed { "time, threadId" } else { "start.time, end.time" }
+            if benchmark.is_detailed { "time, threadId" } else { "start.time, end.time" }
         ));
     }
 
     let start = Totals { time: now(), ..Totals::default() };
-    let mut totals = start;
-    let mut reported = start;
-    let mut last_read = start.time;
-    while totals.records < num_records && totals.time - last_read <= timeout {
-        let was_unassigned = consumer.positions().next().is_none();
-        let records = match consumer.poll(Duration::from_millis(100)).await {
-            Err(error) if error.is_retriable() && consumer.rebalances() > 0 => Vec::new(),
-            polled => polled?,
-        };
+    let totals = benchmark.consume(&mut consumer, start).await?;
 
-        let poll_start = totals.time;
-        totals.time = now();
-        if records.is_empty() {
-            if was_unassigned {
-                totals.rebalance_ms += totals.time - poll_start;
-            }
-            continue;
-        }
-
-        last_read = totals.time;
-        totals.records += records.len() as u64;
-        totals.bytes += records
-            .iter()
-            .flat_map(|record| record.key.iter().chain(&record.value))
-            .map(|bytes| bytes.len())
-            .sum::<usize>();
-
-        if is_detailed && totals.time - reported.time >= interval {
-            print_line(&format!(
-                "{}, 0, {}",
-                format_local(totals.time, &format),
-                totals.format_stats(reported)
-            ));
-            reported = totals;
-        }
+    if totals.records < benchmark.num_records {
+        print_timeout_warning(benchmark.timeout_ms);
     }
-
-    if totals.records < num_records {
-        print_timeout_warning(timeout);
-    }
-    if !is_detailed {
+    if !benchmark.is_detailed {
         print_line(&format!(
             "{}, {}, {}",
-            format_local(start.time, &format),
-            format_local(totals.time, &format),
+            format_local(start.time, &benchmark.date_format),
+            format_local(totals.time, &benchmark.date_format),
             totals.format_stats(start)
         ));
     }
@@ -166,6 +126,73 @@ pub(crate) async fn run(arguments: &[String]) -> ToolResult<()> {
     }
 
     Ok(consumer.leave().await?)
+}
+
+struct Benchmark {
+    num_records: u64,
+    /// The longest time without a record.
+    timeout_ms: i64,
+    /// Whether to report every `interval_ms`, instead of once at the end.
+    is_detailed: bool,
+    interval_ms: i64,
+    date_format: String,
+}
+
+impl Benchmark {
+    fn new(options: &Options) -> ToolResult<Self> {
+        let num_records: u64 =
+            options.number("num-records")?.or(options.number("messages")?).unwrap_or_default();
+        let timeout_ms = options.number("timeout")?.unwrap_or(10_000);
+        let interval_ms = options.number("reporting-interval")?.unwrap_or(5000);
+        let date_format =
+            to_strftime(options.value("date-format")?.unwrap_or("yyyy-MM-dd HH:mm:ss:SSS"))?;
+        let is_detailed = options.has("show-detailed-stats");
+
+        Ok(Self { num_records, timeout_ms, is_detailed, interval_ms, date_format })
+    }
+
+    /// Polls until `num_records` have arrived or the timeout expires.
+    async fn consume(&self, consumer: &mut GroupConsumer, start: Totals) -> ToolResult<Totals> {
+        let mut totals = start;
+        let mut reported = start;
+        let mut last_read_ms = start.time;
+        while totals.records < self.num_records && totals.time - last_read_ms <= self.timeout_ms {
+            // An empty poll that starts without an assignment counts as rebalance time.
+            let was_unassigned = consumer.positions().next().is_none();
+            let records = match consumer.poll(Duration::from_millis(100)).await {
+                Err(error) if error.is_retriable() && consumer.rebalances() > 0 => Vec::new(),
+                polled => polled?,
+            };
+
+            let poll_start = totals.time;
+            totals.time = now();
+            if records.is_empty() {
+                if was_unassigned {
+                    totals.rebalance_ms += totals.time - poll_start;
+                }
+                continue;
+            }
+
+            last_read_ms = totals.time;
+            totals.records += records.len() as u64;
+            totals.bytes += records
+                .iter()
+                .flat_map(|record| record.key.iter().chain(&record.value))
+                .map(|bytes| bytes.len())
+                .sum::<usize>();
+
+            if self.is_detailed && totals.time - reported.time >= self.interval_ms {
+                print_line(&format!(
+                    "{}, 0, {}",
+                    format_local(totals.time, &self.date_format),
+                    totals.format_stats(reported)
+                ));
+                reported = totals;
+            }
+        }
+
+        Ok(totals)
+    }
 }
 
 fn new_consumer(options: &Options) -> ToolResult<(GroupConsumer, String)> {

@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::connect::{Properties, admin};
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::handle_help_or_version;
-use crate::java::{partition_hash, sort_in_hash_map_order_by};
+use crate::java::{HASH_MAP_CAPACITY, partition_hash, sort_in_hash_map_order_by};
 use crate::joptsimple::{OptionSpec, Options, option_with_argument};
 use crate::json_file::{FileError, JsonFile};
 use crate::missing_topics::hint_missing_topics;
@@ -74,8 +74,7 @@ async fn delete(arguments: &[String]) -> ToolResult<()> {
                 Ok(None) => continue,
                 Err(exit) => {
                     failed_topics.insert(topic.clone());
-                    let full =
-                        exit.catch(|_, full| EarlyExit::fail_with_stderr(full)).into_message();
+                    let full = exit.into_message_with_class();
                     format!("partition: {topic}-{index}\terror: {full}")
                 }
             };
@@ -83,7 +82,9 @@ async fn delete(arguments: &[String]) -> ToolResult<()> {
         }
     }
 
-    sort_in_hash_map_order_by(&mut results, 16, |(topic, index, _)| partition_hash(topic, *index));
+    sort_in_hash_map_order_by(&mut results, HASH_MAP_CAPACITY, |(topic, index, _)| {
+        partition_hash(topic, *index)
+    });
     print_line("Records delete operation completed:");
     results.iter().for_each(|(_, _, line)| print_line(line));
     hint_missing_topics(admin.client(), failed_topics.iter().map(String::as_str)).await;

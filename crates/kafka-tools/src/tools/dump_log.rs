@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use crate::early_exit::{EarlyExit, ToolResult, option_exception, uncaught_exception};
 use crate::handle_help_or_version;
-use crate::java::sort_in_hash_map_order;
+use crate::java::{HASH_MAP_CAPACITY, sort_in_hash_map_order};
 use crate::joptsimple::{ArgumentKind, OptionSpec, Options, flag, option_with_argument};
 use crate::output::{print_error, print_line};
 use records::DumpOptions;
@@ -136,8 +136,9 @@ fn sibling_file_path(path: &Path, extension: &str) -> PathBuf {
 
 fn dump_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> ToolResult<()> {
     let base = parse_base_offset(path)?;
-    let max = options.number::<i32>("max-message-size").map_err(|text| option_exception(&text))?;
-    let max = usize::try_from(max.unwrap_or(5 * 1024 * 1024)).unwrap_or(0);
+    let max_bytes =
+        options.number::<i32>("max-message-size").map_err(|text| option_exception(&text))?;
+    let max_bytes = usize::try_from(max_bytes.unwrap_or(5 * 1024 * 1024)).unwrap_or(0);
     let log = read_file(&sibling_file_path(path, "log"))?;
     let entries = index_entries(&read_file(path)?, FileKind::Index);
 
@@ -161,17 +162,7 @@ fn dump_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> ToolRe
 
         let offset = base + i64::from(relative_offset);
         let start = usize::try_from(position).unwrap_or(usize::MAX);
-        let rest = log.get(start..).unwrap_or_default();
-        let batch = rest.get(..max.min(rest.len())).unwrap_or_default();
-        let Some(BatchSummary { last_offset, .. }) =
-            batch_summaries(&Bytes::copy_from_slice(batch), true).into_iter().next()
-        else {
-            return Err(uncaught_exception(
-                "java.util.NoSuchElementException",
-                "no record batch at the indexed position",
-            ));
-        };
-
+        let last_offset = batch_at(&log, start, max_bytes)?.last_offset;
         if last_offset != offset {
             mismatches.push(format!("  Index offset: {offset}, log offset: {last_offset}"));
         }
@@ -183,6 +174,20 @@ fn dump_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> ToolRe
     mismatches.reverse();
     errors.record("Mismatches in :", path, mismatches);
     Ok(())
+}
+
+/// The batch at position `start` of a segment. Reads at most `max_bytes`.
+fn batch_at(log: &[u8], start: usize, max_bytes: usize) -> ToolResult<BatchSummary> {
+    let rest = log.get(start..).unwrap_or_default();
+    let bytes = Bytes::copy_from_slice(rest.get(..max_bytes).unwrap_or(rest));
+
+    let first_only = true;
+    batch_summaries(&bytes, first_only).into_iter().next().ok_or_else(|| {
+        uncaught_exception(
+            "java.util.NoSuchElementException",
+            "no record batch at the indexed position",
+        )
+    })
 }
 
 struct BatchSummary {
@@ -207,8 +212,8 @@ fn batch_summaries(log: &Bytes, first_only: bool) -> Vec<BatchSummary> {
 fn dump_time_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> ToolResult<()> {
     let base = parse_base_offset(path)?;
     let log = read_file(&sibling_file_path(path, "log"))?;
-    let offsets = fs::read(sibling_file_path(path, "index")).unwrap_or_default();
-    let offsets = index_entries(&offsets, FileKind::Index);
+    let offset_index = fs::read(sibling_file_path(path, "index")).unwrap_or_default();
+    let offset_index = index_entries(&offset_index, FileKind::Index);
     let times = index_entries(&read_file(path)?, FileKind::TimeIndex);
 
     if options.has("index-sanity-check") {
@@ -219,16 +224,18 @@ fn dump_time_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> T
     let mut mismatches = Vec::new();
     let mut out_of_order = Vec::new();
     let mut missing = Vec::new();
-    let mut previous = -1;
+    let mut previous_ms = -1;
     for (at, entry) in times.into_iter().enumerate() {
         let IndexEntry::Time { timestamp_ms, relative_offset } = entry else { continue };
+        // The unused, preallocated part of the index starts here.
         if at > 0 && relative_offset == 0 {
             break;
         }
 
         let offset = base + i64::from(relative_offset);
-        let start = indexed_position(&offsets, relative_offset).min(log.len());
-        let batches = batch_summaries(&log.slice(start..), false);
+        let start = indexed_position(&offset_index, relative_offset).min(log.len());
+        let first_only = false;
+        let batches = batch_summaries(&log.slice(start..), first_only);
 
         match batches.into_iter().find(|batch| batch.last_offset >= offset) {
             Some(batch) if batch.last_offset == offset => {
@@ -238,15 +245,15 @@ fn dump_time_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> T
                         "  Index timestamp: {timestamp_ms}, log timestamp: {largest}"
                     ));
                 }
-                if timestamp_ms <= previous {
+                if timestamp_ms <= previous_ms {
                     out_of_order.push(format!(
                         "  Index timestamp: {timestamp_ms}, Previously indexed timestamp: \
-                         {previous}"
+                         {previous_ms}"
                     ));
                 }
             }
-            other => {
-                let last = other.map_or(-1, |batch| batch.last_offset);
+            later_batch => {
+                let last = later_batch.map_or(-1, |batch| batch.last_offset);
                 missing.push(format!("Indexed offset: {offset}, found log offset: {last}"));
             }
         }
@@ -254,7 +261,7 @@ fn dump_time_index(path: &Path, options: &Options, errors: &mut DumpErrors) -> T
         if !options.has("verify-index-only") {
             print_line(&format!("timestamp: {timestamp_ms} offset: {offset}"));
         }
-        previous = timestamp_ms;
+        previous_ms = timestamp_ms;
     }
 
     errors.record("Found timestamp mismatch in :", path, mismatches);
@@ -291,7 +298,9 @@ fn dump_producer_snapshot(path: &Path) -> ToolResult<()> {
     };
 
     let stored = decoded.get("crc").and_then(Value::as_i64).unwrap_or_default();
-    let computed = i64::from(ottla_record::crc32c(bytes.get(6..).unwrap_or_default()));
+    // The checksum covers what follows the version and the checksum itself.
+    let checksummed = bytes.get(size_of::<i16>() + size_of::<u32>()..).unwrap_or_default();
+    let computed = i64::from(ottla_record::crc32c(checksummed));
     if stored != computed {
         print_error(&format!(
             "Snapshot is corrupt (CRC is no longer valid). Stored crc: {stored}. Computed crc: \
@@ -301,36 +310,40 @@ fn dump_producer_snapshot(path: &Path) -> ToolResult<()> {
     }
 
     for entry in decoded.get("producerEntries").and_then(Value::as_array).into_iter().flatten() {
-        let number = |name: &str| entry.get(name).and_then(Value::as_i64).unwrap_or_default();
-        let current = match number("currentTxnFirstOffset") {
-            -1 => "OptionalLong.empty".to_owned(),
-            offset => format!("OptionalLong[{offset}]"),
-        };
-        let mut line = format!(
-            "producerId: {} producerEpoch: {} coordinatorEpoch: {} currentTxnFirstOffset: \
-             {current} lastTimestamp: {}",
-            number("producerId"),
-            number("epoch"),
-            number("coordinatorEpoch"),
-            number("timestamp")
-        );
-
-        let last = number("lastSequence");
-        let delta = number("offsetDelta");
-        if number("lastOffset") >= 0 {
-            // Sequence numbers wrap around to 0.
-            let first = (last - delta).rem_euclid(1 << 31);
-            line.push_str(&format!(
-                " firstSequence: {first} lastSequence: {last} lastOffset: {} offsetDelta: {delta} \
-                 timestamp: {}",
-                number("lastOffset"),
-                number("timestamp")
-            ));
-        }
-        print_line(&line);
+        print_line(&format_producer_entry(entry));
     }
 
     Ok(())
+}
+
+fn format_producer_entry(entry: &Value) -> String {
+    let number = |name: &str| entry.get(name).and_then(Value::as_i64).unwrap_or_default();
+    let current = match number("currentTxnFirstOffset") {
+        -1 => "OptionalLong.empty".to_owned(),
+        offset => format!("OptionalLong[{offset}]"),
+    };
+    let mut line = format!(
+        "producerId: {} producerEpoch: {} coordinatorEpoch: {} currentTxnFirstOffset: \
+         {current} lastTimestamp: {}",
+        number("producerId"),
+        number("epoch"),
+        number("coordinatorEpoch"),
+        number("timestamp")
+    );
+
+    let last = number("lastSequence");
+    let delta = number("offsetDelta");
+    if number("lastOffset") >= 0 {
+        // Sequence numbers wrap around to 0.
+        let first = (last - delta).rem_euclid(1 << 31);
+        line.push_str(&format!(
+            " firstSequence: {first} lastSequence: {last} lastOffset: {} offsetDelta: {delta} \
+             timestamp: {}",
+            number("lastOffset"),
+            number("timestamp")
+        ));
+    }
+    line
 }
 
 fn dump_txn_index(path: &Path) -> ToolResult<()> {
@@ -377,13 +390,13 @@ impl DumpErrors {
         ] {
             let mut matching: Vec<_> =
                 self.indexes.iter().filter(|(kind, ..)| *kind == title).collect();
-            sort_in_hash_map_order(&mut matching, 16, |(_, name, _)| name);
+            sort_in_hash_map_order(&mut matching, HASH_MAP_CAPACITY, |(_, name, _)| name);
             for (_, name, lines) in matching {
                 print_error(&format!("{title}{name}"));
                 lines.iter().for_each(|line| print_error(line));
             }
         }
-        sort_in_hash_map_order(&mut self.gaps, 16, |(name, _)| name);
+        sort_in_hash_map_order(&mut self.gaps, HASH_MAP_CAPACITY, |(name, _)| name);
         for (name, lines) in self.gaps {
             print_error(&format!("Non-consecutive offsets in {name}"));
             lines.iter().for_each(|line| print_error(line));

@@ -4,7 +4,9 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use ottla_client::{Admin, Client, Consumer, NewTopic, OffsetSpec, OutgoingRecord, Producer};
+use ottla_client::{
+    Admin, Client, ConsumedRecord, Consumer, NewTopic, OffsetSpec, OutgoingRecord, Producer,
+};
 
 use crate::connect::{Properties, client_and_settings};
 use crate::early_exit::{EarlyExit, ToolResult};
@@ -51,14 +53,15 @@ pub(crate) async fn run(arguments: Vec<String>) -> ToolResult<()> {
         "producer-acks",
         "record-size",
     ])?;
-    let invalid_acks = "Invalid value for --producer-acks. Latency testing requires synchronous acknowledgement. Please use '1' or 'all'.";
-    let acks = options
-        .value("producer-acks")?
-        .filter(|it| ["1", "all"].contains(it))
-        .ok_or_else(|| invalid_acks.to_owned())?;
-    let count = options.number::<i32>("num-records")?.filter(|it| *it > 0);
-    let count =
-        count.ok_or_else(|| "Value for --num-records must be a positive integer.".to_owned())?;
+    let Some(acks @ ("1" | "all")) = options.value("producer-acks")? else {
+        let text = "Invalid value for --producer-acks. Latency testing requires synchronous acknowledgement. Please use '1' or 'all'.";
+        return Err(text.to_owned().into());
+    };
+    let Some(count @ 1..) = options.number::<i32>("num-records")? else {
+        return Err("Value for --num-records must be a positive integer.".to_owned().into());
+    };
+
+    // Consecutive records have different contents, so that a repeated record is not taken for the next one.
     let records = (b'A'..=b'C')
         .map(|letter| build_record(&options, letter))
         .collect::<ToolResult<Vec<_>>>()?;
@@ -76,10 +79,21 @@ pub(crate) async fn run(arguments: Vec<String>) -> ToolResult<()> {
     }
     let mut producer = Producer::new(client, settings.producer);
 
+    measure(&mut producer, &mut consumer, topic, &records, count).await
+}
+
+/// Times `count` round trips, cycling through `records`, and prints the latencies.
+async fn measure(
+    producer: &mut Producer,
+    consumer: &mut Consumer,
+    topic: &str,
+    records: &[OutgoingRecord],
+    count: i32,
+) -> ToolResult<()> {
     let mut latencies = LatencyHistogram::default();
     let mut total = Duration::ZERO;
     for (number, record) in (0..count).zip(records.iter().cycle()) {
-        let latency = round_trip(&mut producer, &mut consumer, topic, record).await?;
+        let latency = round_trip(producer, consumer, topic, record).await?;
         if number % 1000 == 0 {
             print_line(&format!(
                 "{number}\t{}",
@@ -167,6 +181,7 @@ async fn create_topic_if_missing(client: &Client, topic: &str) -> ToolResult<()>
     Ok(())
 }
 
+/// Produces `record`, and returns the time until the consumer receives it.
 async fn round_trip(
     producer: &mut Producer,
     consumer: &mut Consumer,
@@ -174,7 +189,8 @@ async fn round_trip(
     record: &OutgoingRecord,
 ) -> ToolResult<Duration> {
     let start = Instant::now();
-    if let Ok(Err(error)) = producer.send(topic, record.clone()).await?.await {
+    let delivery = producer.send(topic, record.clone()).await?;
+    if let Ok(Err(error)) = delivery.await {
         return Err(EarlyExit::fail_with_stderr(error.to_string()));
     }
 
@@ -183,12 +199,7 @@ async fn round_trip(
         let latency = start.elapsed();
         match &polled[..] {
             [] => {}
-            [received]
-                if (&received.key, &received.value, &received.headers)
-                    == (&record.key, &record.value, &record.headers) =>
-            {
-                return Ok(latency);
-            }
+            [received] if has_same_contents(received, record) => return Ok(latency),
             _ => {
                 return Err(EarlyExit::fail_with_stderr(format!(
                     "Received records other than the one that was sent. Is another client producing to {topic}?"
@@ -197,4 +208,8 @@ async fn round_trip(
         }
     }
     Err(EarlyExit::fail_with_stderr("poll() timed out before finding a result (timeout:[60000ms])"))
+}
+
+fn has_same_contents(received: &ConsumedRecord, sent: &OutgoingRecord) -> bool {
+    received.key == sent.key && received.value == sent.value && received.headers == sent.headers
 }

@@ -12,7 +12,7 @@ use crate::argparse4j::{
 use crate::connect::{Properties, admin, describe_cluster, list_nodes};
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::feature_levels::{self, UnknownDependency};
-use crate::java::sort_in_hash_map_order;
+use crate::java::{HASH_MAP_CAPACITY, sort_in_hash_map_order};
 use crate::output::print_line;
 
 const METADATA: Argument = string_argument(&["--metadata"], "The metadata version; deprecated.");
@@ -86,6 +86,7 @@ async fn execute(arguments: &[String]) -> ToolResult<()> {
         ParseError::Invalid { message, .. } => command_line_error(&message),
     })?;
 
+    // These commands need no cluster.
     match args.command {
         "version-mapping" => {
             print_line(
@@ -99,7 +100,7 @@ async fn execute(arguments: &[String]) -> ToolResult<()> {
     }
 
     let properties = Properties::load_optional(args.value("command-config"))?;
-    let controllers = args.has("bootstrap-controller");
+    let use_controllers = args.has("bootstrap-controller");
     let bootstrap = args.value("bootstrap-server").or_else(|| args.value("bootstrap-controller"));
     let bootstrap = bootstrap.ok_or_else(|| {
         command_line_error("You must specify either --bootstrap-controller or --bootstrap-server.")
@@ -107,15 +108,16 @@ async fn execute(arguments: &[String]) -> ToolResult<()> {
     let admin = admin(bootstrap, &properties, "adminclient-1")?;
 
     match args.command {
-        "describe" => describe(&admin, &args, controllers).await,
+        "describe" => describe(&admin, &args, use_controllers).await,
         "disable" => {
             let mut updates = FeatureUpdates::default();
             for feature in args.values("feature") {
                 updates.add(feature, 0)?;
             }
-            updates.apply(&admin, &args, controllers).await
+            updates.apply(&admin, &args, use_controllers).await
         }
-        _ => requested_updates(&args)?.apply(&admin, &args, controllers).await,
+        // The remaining commands are `upgrade` and `downgrade`.
+        _ => requested_updates(&args)?.apply(&admin, &args, use_controllers).await,
     }
 }
 
@@ -222,11 +224,12 @@ impl FeatureUpdates {
         Ok(())
     }
 
+    /// Sends all updates in one request, so they share one outcome, and prints it for each feature.
     async fn apply(
         mut self,
         admin: &Admin,
         args: &ParsedArgs,
-        controllers: bool,
+        use_controllers: bool,
     ) -> ToolResult<()> {
         let operation = args.command;
         let dry_run = args.has("dry-run");
@@ -240,7 +243,7 @@ impl FeatureUpdates {
         }
 
         // Use the same order as Kafka's tool, since the broker reports only the first error.
-        sort_in_hash_map_order(updates, 16, |(name, _)| name);
+        sort_in_hash_map_order(updates, HASH_MAP_CAPACITY, |(name, _)| name);
         let levels: Vec<_> = updates.iter().map(|(name, level)| (name.as_str(), *level)).collect();
         let upgrade_type = match operation {
             "upgrade" => FeatureUpgrade::Upgrade,
@@ -248,18 +251,17 @@ impl FeatureUpdates {
             _ => FeatureUpgrade::SafeDowngrade,
         };
 
-        let result = async {
-            describe_cluster(admin, controllers).await?;
-            Ok(admin.update_features(&levels, upgrade_type, dry_run).await?)
+        let result = match describe_cluster(admin, use_controllers).await {
+            Ok(_) => {
+                admin.update_features(&levels, upgrade_type, dry_run).await.map_err(EarlyExit::from)
+            }
+            Err(exit) => Err(exit),
         };
-        let result: ToolResult<()> = result.await;
-
         let failure = match result {
             Ok(()) => None,
-            Err(exit) => match exit.catch(|message, _| EarlyExit::fail_with_stderr(message)) {
-                EarlyExit::Exit { err, .. } => Some(err),
-                _ => return Ok(()),
-            },
+            Err(EarlyExit::Exception { message, .. }) => Some(message),
+            Err(EarlyExit::Exit { err, .. }) => Some(err),
+            Err(EarlyExit::Usage(_)) => return Ok(()),
         };
 
         updates.sort();

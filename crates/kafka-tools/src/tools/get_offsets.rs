@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_client::TopicMetadata;
 use ottla_codec::Str;
 use ottla_protocol::{ListOffsetsRequest, list_offsets_request};
 use ottla_types::PartitionIndex;
@@ -76,19 +77,7 @@ async fn print_offsets(arguments: &[String]) -> ToolResult<()> {
     let client = client(bootstrap, &properties, "GetOffsetShell")?;
 
     let topics = client.metadata(None, false).await?.topics;
-    let mut selected = Vec::new();
-    for topic in &topics {
-        let name = topic.name.as_str();
-        if options.has("exclude-internal-topics") && is_internal_topic(name) {
-            continue;
-        }
-        for partition in &topic.partitions {
-            if rules.iter().any(|rule| rule.allows(name, partition.index)) {
-                selected.push((name, partition.index));
-            }
-        }
-    }
-
+    let selected = select_partitions(&topics, &rules, &options);
     if selected.is_empty() {
         let topic_rules = options.value("topic-partitions")?.unwrap_or_default().split(',');
         hint_missing_topics(&client, topic_rules.chain(options.value("topic")?)).await;
@@ -114,6 +103,27 @@ async fn print_offsets(arguments: &[String]) -> ToolResult<()> {
         print_line(line);
     }
     Ok(())
+}
+
+/// The topic name and index of each partition that one of the rules allows.
+fn select_partitions<'a>(
+    topics: &'a [TopicMetadata],
+    rules: &[FilterRule],
+    options: &Options,
+) -> Vec<(&'a str, PartitionIndex)> {
+    let mut selected = Vec::new();
+    for topic in topics {
+        let name = topic.name.as_str();
+        if options.has("exclude-internal-topics") && is_internal_topic(name) {
+            continue;
+        }
+        for partition in &topic.partitions {
+            if rules.iter().any(|rule| rule.allows(name, partition.index)) {
+                selected.push((name, partition.index));
+            }
+        }
+    }
+    selected
 }
 
 fn filter_rules(options: &Options) -> ToolResult<Vec<FilterRule>> {

@@ -5,7 +5,7 @@ use ottla_types::ErrorCode;
 
 use super::consumer_groups::{print_group_error, runtime_exception};
 use crate::early_exit::{EarlyExit, ToolResult, exception_class};
-use crate::java::sort_in_hash_map_order;
+use crate::java::{HASH_MAP_CAPACITY, sort_in_hash_map_order};
 use crate::joptsimple::Options;
 use crate::output::{capitalized, print_line};
 
@@ -20,7 +20,7 @@ pub(super) struct GroupType {
 /// Joins the ids, each in single quotes, in the order that Kafka's tools use.
 pub(super) fn quoted_list(ids: &[String]) -> String {
     let mut ids = ids.to_vec();
-    sort_in_hash_map_order(&mut ids, 16, |id| id);
+    sort_in_hash_map_order(&mut ids, HASH_MAP_CAPACITY, |id| id);
     Vec::from_iter(ids.iter().map(|id| format!("'{id}'"))).join(", ")
 }
 
@@ -46,7 +46,7 @@ impl GroupType {
     async fn groups(&self, admin: &Admin) -> ToolResult<Vec<GroupListing>> {
         let mut groups = admin.list_groups().await.map_err(runtime_exception)?;
         groups.retain(|group| group.kind.eq_ignore_ascii_case(self.name));
-        sort_in_hash_map_order(&mut groups, 16, |group| &group.id);
+        sort_in_hash_map_order(&mut groups, HASH_MAP_CAPACITY, |group| &group.id);
         Ok(groups)
     }
 
@@ -113,32 +113,17 @@ impl GroupType {
         let name = self.name;
         ids.sort();
         ids.dedup();
-        sort_in_hash_map_order(&mut ids, 16, |id| id);
+        sort_in_hash_map_order(&mut ids, HASH_MAP_CAPACITY, |id| id);
 
         let mut deleted = Vec::new();
         let mut failed = Vec::new();
         for id in ids {
-            let reason = match groups.iter().find(|group| group.id == id) {
-                None => format!(
-                    "java.lang.IllegalArgumentException: Group '{id}' {}.",
-                    self.wrong_type_message
-                ),
-                Some(group) if group.state != "Empty" => {
-                    format!(
-                        "{}: {} group '{id}' is not EMPTY.",
-                        exception_class(ErrorCode::NonEmptyGroup),
-                        capitalized(name)
-                    )
+            match self.delete_group(admin, &groups, &id).await {
+                Ok(()) => deleted.push(id),
+                Err(reason) => {
+                    failed.push(format!("* Group '{id}' could not be deleted due to: {reason}"))
                 }
-                Some(_) => match admin.delete_group(&id).await {
-                    Ok(()) => {
-                        deleted.push(id);
-                        continue;
-                    }
-                    Err(failure) => EarlyExit::execution_exception(failure).into_message(),
-                },
-            };
-            failed.push(format!("* Group '{id}' could not be deleted due to: {reason}"));
+            }
         }
 
         if failed.is_empty() {
@@ -160,5 +145,30 @@ impl GroupType {
             ));
         }
         Ok(deleted)
+    }
+
+    /// Deletes the group `id` if it is among `groups` and empty. An error is the reason to print.
+    async fn delete_group(
+        &self,
+        admin: &Admin,
+        groups: &[GroupListing],
+        id: &str,
+    ) -> Result<(), String> {
+        let Some(group) = groups.iter().find(|group| group.id == id) else {
+            return Err(format!(
+                "java.lang.IllegalArgumentException: Group '{id}' {}.",
+                self.wrong_type_message
+            ));
+        };
+        if group.state != "Empty" {
+            return Err(format!(
+                "{}: {} group '{id}' is not EMPTY.",
+                exception_class(ErrorCode::NonEmptyGroup),
+                capitalized(self.name)
+            ));
+        }
+
+        let deleted = admin.delete_group(id).await;
+        deleted.map_err(|failure| EarlyExit::execution_exception(failure).into_message())
     }
 }

@@ -5,7 +5,7 @@ use ottla_client::GroupListing;
 use crate::connect::{Properties, admin};
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::handle_help_or_version;
-use crate::java::sort_in_hash_map_order;
+use crate::java::{HASH_MAP_CAPACITY, sort_in_hash_map_order};
 use crate::joptsimple::{OptionSpec, Options, flag, option_with_argument};
 use crate::output::{capitalized, print_line};
 
@@ -65,7 +65,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     let listing = async {
         let mut groups = admin(bootstrap, &properties, "adminclient-1")?.list_groups().await?;
-        sort_in_hash_map_order(&mut groups, 16, |group| &group.id);
+        sort_in_hash_map_order(&mut groups, HASH_MAP_CAPACITY, |group| &group.id);
         let protocol = options.value("protocol")?;
         groups.retain(|group| matches_filters(group, kind.as_deref(), protocol, &options));
         print_groups(&groups);

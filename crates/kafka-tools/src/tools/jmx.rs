@@ -65,6 +65,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let query = MBeanQuery::new(&options)?;
     let date_format = options.value("date-format")?.map(to_strftime).transpose()?;
     let format = options.value("report-format")?.unwrap_or_default().to_lowercase();
+    // A negative interval means a single report.
     let interval = u64::try_from(options.number("reporting-interval")?.unwrap_or(2_000_i64)).ok();
 
     let mut values = query.read_initial_values(options.has("wait")).await?;
@@ -92,8 +93,8 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
             }
         };
 
-        let keep_going = print_bytes(text.as_bytes()) && !options.has("one-time");
-        if !keep_going {
+        let is_stdout_open = print_bytes(text.as_bytes());
+        if !is_stdout_open || options.has("one-time") {
             return Ok(());
         }
         let Some(millis) = interval else { return Ok(()) };
@@ -187,10 +188,11 @@ impl<'a> MBeanQuery<'a> {
         let mut missing = Vec::new();
         for (name, response) in self.objects.iter().zip(&responses) {
             match response.get("value") {
+                // The value for a pattern has an entry for each matching MBean.
                 Some(Value::Object(beans)) if name.contains(['*', '?']) => {
-                    beans
-                        .iter()
-                        .for_each(|(name, bean)| self.collect_attributes(name, bean, &mut values));
+                    for (bean_name, bean) in beans {
+                        self.collect_attributes(bean_name, bean, &mut values);
+                    }
                 }
                 Some(bean) => self.collect_attributes(name, bean, &mut values),
                 None => missing.push(*name),

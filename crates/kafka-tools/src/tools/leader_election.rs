@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::connect::{Properties, admin};
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::handle_help_or_version;
-use crate::java::{partition_hash, sort_in_hash_map_order_by};
+use crate::java::{HASH_MAP_CAPACITY, partition_hash, sort_in_hash_map_order_by};
 use crate::joptsimple::{OptionSpec, Options, flag, option_with_argument};
 use crate::json_file::{
     FileError, JsonFile, admin_operation_exception, decode_array, decode_partition, topic_partition,
@@ -88,9 +88,10 @@ async fn elect(arguments: &[String]) -> ToolResult<()> {
     let admin = admin(bootstrap, &properties, "adminclient-1")?;
 
     let outcomes = admin.elect_leaders(election, partitions.as_deref()).await;
+    // The exception is wrapped twice, so the message names both classes.
     let mut outcomes = outcomes
         .map_err(|error| EarlyExit::execution_exception(error).wrap_in_execution_exception())?;
-    sort_in_hash_map_order_by(&mut outcomes, 16, |(topic_partition, _)| {
+    sort_in_hash_map_order_by(&mut outcomes, HASH_MAP_CAPACITY, |(topic_partition, _)| {
         partition_hash(&topic_partition.topic, topic_partition.partition)
     });
 
@@ -148,7 +149,7 @@ async fn print_outcomes(
     .await;
     let message = format!("{} replica(s) could not be elected", failed.len());
     for (topic_partition, exit) in failed {
-        let full = exit.catch(|_, full| EarlyExit::fail_with_stderr(full)).into_message();
+        let full = exit.into_message_with_class();
         print_line(&format!(
             "Error completing leader election ({name}) for partition: {topic_partition}: {full}"
         ));

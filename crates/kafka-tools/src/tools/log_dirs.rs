@@ -9,7 +9,9 @@ use serde_json::{Value, json};
 use crate::connect::{Properties, admin};
 use crate::early_exit::{EarlyExit, ToolResult, exception_class};
 use crate::handle_help_or_version;
-use crate::java::{partition_hash, sort_in_hash_map_order, sort_in_hash_map_order_by};
+use crate::java::{
+    HASH_MAP_CAPACITY, partition_hash, sort_in_hash_map_order, sort_in_hash_map_order_by,
+};
 use crate::joptsimple::{OptionSpec, Options, flag, option_with_argument};
 use crate::output::print_line;
 
@@ -81,9 +83,9 @@ fn to_json(mut directory: LogDir, topics: &BTreeSet<String>) -> Value {
     // Sort before and after filtering to match the order of Kafka's tool, which builds one hash map of all replicas and
     // then a second one of the requested replicas.
     let replicas = &mut directory.replicas;
-    sort_in_hash_map_order_by(replicas, 16, order);
+    sort_in_hash_map_order_by(replicas, HASH_MAP_CAPACITY, order);
     replicas.retain(|replica| topics.is_empty() || topics.contains(&replica.topic));
-    sort_in_hash_map_order_by(replicas, 16, order);
+    sort_in_hash_map_order_by(replicas, HASH_MAP_CAPACITY, order);
 
     let to_json = |replica: &LogDirReplica| {
         json!({
@@ -118,7 +120,7 @@ fn parse_broker_ids(items: &BTreeSet<String>) -> ToolResult<Vec<i32>> {
 /// Sorts the numbers into `HashSet<Integer>` order.
 fn int_hash_order(numbers: BTreeSet<i32>) -> Vec<i32> {
     let mut numbers: Vec<i32> = numbers.into_iter().collect();
-    sort_in_hash_map_order_by(&mut numbers, 16, |number| number.cast_unsigned());
+    sort_in_hash_map_order_by(&mut numbers, HASH_MAP_CAPACITY, |number| number.cast_unsigned());
     numbers
 }
 

@@ -76,25 +76,12 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     }
 
     let properties = Properties::load_optional(file)?;
-    let controllers = args.has("bootstrap-controller");
+    let use_controllers = args.has("bootstrap-controller");
     let bootstrap = args.value("bootstrap-server").or_else(|| args.value("bootstrap-controller"));
     let admin = admin(bootstrap.unwrap_or_default(), &properties, "adminclient-1")?;
 
     match args.command {
-        "describe" => match (args.has("status"), args.has("replication")) {
-            (true, true) => Err(EarlyExit::fail_with_stderr(
-                "Only one of --status or --replication should be specified with describe \
-                 sub-command",
-            )),
-            (_, true) => print_replication(&admin, controllers, args.has("human-readable")).await,
-            (true, _) if args.has("human-readable") => Err(EarlyExit::fail_with_stderr(
-                "The option --human-readable is only supported along with --replication",
-            )),
-            (true, _) => print_status(&admin, controllers).await,
-            _ => Err(EarlyExit::fail_with_stderr(
-                "One of --status or --replication must be specified with describe sub-command",
-            )),
-        },
+        "describe" => describe(&admin, use_controllers, &args).await,
         "add-controller" => {
             if file.is_none() {
                 return Err(EarlyExit::fail_with_stderr(
@@ -102,10 +89,33 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
                      using add-controller.",
                 ));
             }
-            add_controller(&admin, controllers, &properties, args.has("dry-run")).await
+            add_controller(&admin, use_controllers, &properties, args.has("dry-run")).await
         }
-        _ => remove_controller(&admin, controllers, &args).await,
+        _ => remove_controller(&admin, use_controllers, &args).await,
     }
+}
+
+async fn describe(admin: &Admin, use_controllers: bool, args: &ParsedArgs) -> ToolResult<()> {
+    if args.has("status") && args.has("replication") {
+        return Err(EarlyExit::fail_with_stderr(
+            "Only one of --status or --replication should be specified with describe sub-command",
+        ));
+    }
+    if args.has("replication") {
+        return print_replication(admin, use_controllers, args.has("human-readable")).await;
+    }
+
+    if !args.has("status") {
+        return Err(EarlyExit::fail_with_stderr(
+            "One of --status or --replication must be specified with describe sub-command",
+        ));
+    }
+    if args.has("human-readable") {
+        return Err(EarlyExit::fail_with_stderr(
+            "The option --human-readable is only supported along with --replication",
+        ));
+    }
+    print_status(admin, use_controllers).await
 }
 
 /// Returns the cluster ID and the quorum description. Like Kafka's client, it describes the cluster first.
@@ -183,10 +193,10 @@ fn format_nodes(quorum: &QuorumDescription, replicas: &[QuorumReplica]) -> Strin
 
 async fn print_replication(
     admin: &Admin,
-    controllers: bool,
+    use_controllers: bool,
     human_readable: bool,
 ) -> ToolResult<()> {
-    let (_, quorum) = describe_quorum(admin, controllers).await?;
+    let (_, quorum) = describe_quorum(admin, use_controllers).await?;
     let leader = quorum_leader(&quorum)?;
 
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -279,7 +289,11 @@ fn parse_uuid(text: &str) -> Result<Uuid, String> {
     })
 }
 
-async fn remove_controller(admin: &Admin, controllers: bool, args: &ParsedArgs) -> ToolResult<()> {
+async fn remove_controller(
+    admin: &Admin,
+    use_controllers: bool,
+    args: &ParsedArgs,
+) -> ToolResult<()> {
     let raw_id = args.number("controller-id").unwrap_or_default();
     let id = NodeId::from_wire(raw_id);
     let id = id.ok_or_else(|| {
@@ -293,7 +307,7 @@ async fn remove_controller(admin: &Admin, controllers: bool, args: &ParsedArgs) 
 
     let dry_run = args.has("dry-run");
     if !dry_run {
-        describe_cluster(admin, controllers)
+        describe_cluster(admin, use_controllers)
             .await
             .map_err(EarlyExit::wrap_in_execution_exception)?;
         admin.remove_voter(id, directory).await.map_err(EarlyExit::execution_exception)?;

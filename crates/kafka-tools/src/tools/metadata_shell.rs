@@ -40,16 +40,20 @@ pub(super) fn run(arguments: &[String]) -> ToolResult<()> {
     let path = path.ok_or_else(|| EarlyExit::fail_with_stderr(missing))?;
 
     let files = ottla_cli_support::MetadataFiles::read(Path::new(path), None);
-    let root = tree::build_tree(
-        &files.map_err(|error| EarlyExit::fail_with_stderr(format!("Error: {error}")))?,
-    );
+    let files = files.map_err(|error| EarlyExit::fail_with_stderr(format!("Error: {error}")))?;
+    let root = tree::build_tree(&files);
+    drop(files);
     let mut shell = Shell { root: &root, cwd: Vec::new() };
 
-    if !command.is_empty() {
-        shell.execute(&command);
-        return Ok(());
+    if command.is_empty() {
+        return run_interactively(&mut shell);
     }
+    shell.execute(&command);
+    Ok(())
+}
 
+/// Executes the commands on stdin, until `exit` or the end of the input.
+fn run_interactively(shell: &mut Shell<'_>) -> ToolResult<()> {
     let mut lines = Lines::new(std::io::stdin().lock());
     let mut history = Vec::new();
     loop {

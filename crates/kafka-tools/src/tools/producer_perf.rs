@@ -153,6 +153,7 @@ pub(crate) async fn run(mut arguments: Vec<String>) -> ToolResult<()> {
 
     let started = report.lock().start();
     send_records(&setup, &mut source, &mut producer, started).await?;
+    // With `acks=0`, no response confirms that the records have left the client.
     if settings.producer.acks == Acks::None {
         ottla_cli_support::wait_until_sent(&client, &setup.topic).await;
     }
@@ -233,46 +234,47 @@ fn producer_properties(args: &ParsedArgs) -> ToolResult<Properties> {
     Ok(producer_properties)
 }
 
+/// Sends all records at the target throughput, in transactions if they are enabled.
 async fn send_records(
     setup: &PerfSettings,
     source: &mut RecordSource,
     producer: &mut Producer,
     started: Instant,
 ) -> ToolResult<()> {
-    let start = crate::java_time::now();
-    let mut transaction_start = None;
+    let started_unix_ms = crate::java_time::now();
+    let mut transaction_opened_ms = None;
 
     for number in 0..setup.records {
-        let mut now = started.elapsed();
+        let mut elapsed = started.elapsed();
         if setup.throughput > 0.0
             && let Ok(due) = Duration::try_from_secs_f64(number as f64 / setup.throughput)
-            && now < due
+            && elapsed < due
         {
-            tokio::time::sleep(due - now).await;
-            now = started.elapsed();
+            tokio::time::sleep(due - elapsed).await;
+            elapsed = started.elapsed();
         }
 
-        let millis = report::millis(now);
+        let elapsed_ms = report::millis(elapsed);
         let (key, value) = source.next(number);
         let record = NewRecord {
-            timestamp: Timestamp(start + millis.cast_signed()),
+            timestamp: Timestamp(started_unix_ms + elapsed_ms.cast_signed()),
             key,
             value: Some(value),
             headers: &[],
         };
         let sent = SendInfo {
-            millis,
+            millis: elapsed_ms,
             bytes: value.len() as u64,
             is_steady: setup.warmup > 0 && number >= setup.warmup,
         };
         producer.push(&setup.topic, None, &record, sent.to_tag()).await?;
 
         if let Some(duration_ms) = setup.transaction_ms {
-            let commit_at = *transaction_start.get_or_insert(millis) + duration_ms;
+            let opened_ms = *transaction_opened_ms.get_or_insert(elapsed_ms);
             let is_last = number + 1 == setup.records;
-            if millis >= commit_at || is_last {
+            if elapsed_ms >= opened_ms + duration_ms || is_last {
                 producer.commit().await?;
-                transaction_start = None;
+                transaction_opened_ms = None;
             }
         }
     }

@@ -18,7 +18,7 @@ use ottla_types::{ErrorCode, NodeId, PartitionIndex};
 use crate::connect::{Properties, admin_for_brokers_or_controllers};
 use crate::early_exit::{EarlyExit, ToolResult, option_exception};
 use crate::handle_help_or_version;
-use crate::java::sort_in_hash_map_order_by;
+use crate::java::{HASH_MAP_CAPACITY, sort_in_hash_map_order_by};
 use crate::joptsimple::{ArgumentKind, OptionSpec, Options, flag, option_with_argument};
 use crate::json_file::admin_operation_exception;
 use crate::missing_topics::hint_missing_topics;
@@ -122,8 +122,7 @@ fn check_options(options: &Options) -> Result<&'static str, String> {
         format!("Command must include exactly one action: {all}")
     })?;
 
-    let use_controllers = options.has("bootstrap-controller");
-    match (options.has("bootstrap-server"), use_controllers) {
+    match (options.has("bootstrap-server"), options.has("bootstrap-controller")) {
         (true, true) => {
             let text = "Please don't specify both --bootstrap-server and --bootstrap-controller";
             return Err(text.to_owned());
@@ -135,6 +134,12 @@ fn check_options(options: &Options) -> Result<&'static str, String> {
         _ => {}
     }
 
+    check_options_for_action(options, action)?;
+    Ok(action)
+}
+
+/// Checks that the action has its required options, and no options that it does not use.
+fn check_options_for_action(options: &Options, action: &str) -> Result<(), String> {
     let file = "reassignment-json-file";
     let (required, permitted): (&[&str], &[&str]) = match action {
         "verify" => (&[file], &["preserve-throttles"]),
@@ -150,12 +155,13 @@ fn check_options(options: &Options) -> Result<&'static str, String> {
             ],
         ),
         "cancel" => (&[file], &["preserve-throttles", "timeout"]),
+        // The remaining action is `list`.
         _ => (&[], &[]),
     };
     options.require(required)?;
 
     let supports_controllers = ["cancel", "list"].contains(&action);
-    let server = if use_controllers && supports_controllers {
+    let server = if options.has("bootstrap-controller") && supports_controllers {
         "bootstrap-controller"
     } else {
         "bootstrap-server"
@@ -170,7 +176,7 @@ fn check_options(options: &Options) -> Result<&'static str, String> {
 
     match options.present_in_order(&names).into_iter().find(|name| !is_allowed(name)) {
         Some(name) => Err(format!("Option \"[{name}]\" can't be used with action \"[{action}]\"")),
-        None => Ok(action),
+        None => Ok(()),
     }
 }
 
@@ -200,35 +206,37 @@ async fn run_action(action: &str, options: &Options) -> ToolResult<()> {
     }
 }
 
+/// Prints the status of each reassignment and log directory move, and clears the throttles once none is in progress.
 async fn verify(admin: &Admin, plan: &ReassignmentPlan, options: &Options) -> ToolResult<()> {
-    let current = active_reassignments(admin, None).await?;
+    let active = active_reassignments(admin, None).await?;
 
     let mut lines = vec!["Status of partition reassignment:".to_owned()];
     let mut targets: Vec<&(TopicPartition, Vec<i32>)> = plan.partitions.iter().collect();
     targets.sort();
     for (partition, target) in targets {
-        if current.iter().any(|ongoing| ongoing.partition == *partition) {
+        if active.iter().any(|ongoing| ongoing.partition == *partition) {
             lines.push(format!("Reassignment of partition {partition} is still in progress."));
             continue;
         }
 
         let locate = |exit| plan.locate(exit, |name, _| name == partition);
         let replicas = current_replicas(admin, partition, locate).await?;
-        lines.push(if replicas == *target {
-            format!("Reassignment of partition {partition} is completed.")
-        } else {
-            let actual = join_ids(replicas);
-let target = join_ids(target.iter().copied());
-            format!(
-                "There is no active reassignment of partition {partition}, but replica set is {actual} \
-                 rather than {target}."
-            )
-        });
+        if replicas == *target {
+            lines.push(format!("Reassignment of partition {partition} is completed."));
+            continue;
+        }
+
+        let actual = join_ids(replicas);
+        let target = join_ids(target.iter().copied());
+        lines.push(format!(
+            "There is no active reassignment of partition {partition}, but replica set is {actual} \
+             rather than {target}."
+        ));
     }
     print_line(&lines.join("\n"));
 
-    let ongoing = dirs::print_move_statuses(admin, &plan.dirs).await?;
-    if current.is_empty() && !ongoing && !options.has("preserve-throttles") {
+    let is_moving_dirs = dirs::print_move_statuses(admin, &plan.dirs).await?;
+    if active.is_empty() && !is_moving_dirs && !options.has("preserve-throttles") {
         throttles::clear(admin, plan).await?;
     }
     Ok(())
@@ -317,19 +325,7 @@ async fn replica_directories(
 
 async fn generate(admin: &Admin, options: &Options) -> ToolResult<()> {
     let path = options.value("topics-to-move-json-file")?.unwrap_or_default();
-    let brokers = options.value("broker-list")?.unwrap_or_default().split(',').map(|item| {
-        item.parse::<i32>().map_err(|_| EarlyExit::Exception {
-            class: "java.lang.NumberFormatException".to_owned(),
-            message: format!("For input string: \"{item}\""),
-        })
-    });
-    let brokers: Vec<i32> = brokers.collect::<ToolResult<_>>()?;
-    let duplicates: Vec<i32> = plan::duplicates(brokers.iter()).into_iter().copied().collect();
-    if !duplicates.is_empty() {
-        let list = plan::format_ids(&duplicates);
-        return Err(command_failed(format!("Broker list contains duplicate entries: {list}")));
-    }
-
+    let brokers = parse_broker_list(options.value("broker-list")?.unwrap_or_default())?;
     let (topics, file) = plan::read_topics_to_move(path)?;
     let live = live_brokers(admin).await?;
 
@@ -352,6 +348,23 @@ async fn generate(admin: &Admin, options: &Options) -> ToolResult<()> {
     let proposed = plan::to_json(&proposed, &BTreeMap::new());
     print_line(&format!("Proposed partition reassignment configuration\n{proposed}"));
     Ok(())
+}
+
+fn parse_broker_list(text: &str) -> ToolResult<Vec<i32>> {
+    let brokers = text.split(',').map(|item| {
+        item.parse::<i32>().map_err(|_| EarlyExit::Exception {
+            class: "java.lang.NumberFormatException".to_owned(),
+            message: format!("For input string: \"{item}\""),
+        })
+    });
+    let brokers: Vec<i32> = brokers.collect::<ToolResult<_>>()?;
+
+    let duplicates: Vec<i32> = plan::duplicates(brokers.iter()).into_iter().copied().collect();
+    if !duplicates.is_empty() {
+        let list = plan::format_ids(&duplicates);
+        return Err(command_failed(format!("Broker list contains duplicate entries: {list}")));
+    }
+    Ok(brokers)
 }
 
 type BrokerRacks = Vec<(NodeId, Option<String>)>;
@@ -464,7 +477,7 @@ fn check_brokers_are_live(
         .collect::<BTreeSet<_>>()
         .into_iter()
         .collect();
-    sort_in_hash_map_order_by(&mut brokers, 16, |id| id.cast_unsigned());
+    sort_in_hash_map_order_by(&mut brokers, HASH_MAP_CAPACITY, |id| id.cast_unsigned());
     if let Some(unknown) = brokers.iter().find(|id| !live.contains_key(id)) {
         let exit = command_failed(format!("Unknown broker id {unknown}"));
         return Err(plan.locate(exit, |_, replicas| replicas.contains(unknown)));
@@ -535,23 +548,10 @@ async fn cancel(admin: &Admin, plan: &ReassignmentPlan, options: &Options) -> To
     if active.is_empty() {
         print_line("None of the specified partition reassignments are active.");
     } else {
-        let plural = if active.len() == 1 { "" } else { "s" };
-        let cancellations: Vec<_> =
-            active.iter().map(|reassignment| (reassignment.partition.clone(), None)).collect();
-        let outcomes = admin.alter_reassignments(&cancellations, true).await;
-        let errors = partition_errors(outcomes.map_err(EarlyExit::execution_exception)?);
-        if !errors.is_empty() {
-            let plural = if errors.len() == 1 { "" } else { "s" };
-            let lines = errors.join("\n");
-            return Err(unprefixed_error(format!(
-                "Error cancelling partition reassignment{plural} for:\n{lines}"
-            )));
-        }
-
-        let list = comma_separated(active.iter().map(|reassignment| &reassignment.partition));
-        print_line(&format!("Successfully cancelled partition reassignment{plural} for: {list}"));
+        cancel_reassignments(admin, &active).await?;
     }
 
+    // A log directory move is cancelled by moving the replica back to its source.
     let reverse_moves = dirs::active_move_sources(admin, &plan.dirs).await?;
     if reverse_moves.is_empty() {
         print_bytes(b"None of the specified partition moves are active.");
@@ -562,6 +562,27 @@ async fn cancel(admin: &Admin, plan: &ReassignmentPlan, options: &Options) -> To
     if !options.has("preserve-throttles") {
         throttles::clear(admin, plan).await?;
     }
+    Ok(())
+}
+
+async fn cancel_reassignments(admin: &Admin, active: &[Reassignment]) -> ToolResult<()> {
+    // A target of `None` cancels the reassignment.
+    let cancellations: Vec<_> =
+        active.iter().map(|reassignment| (reassignment.partition.clone(), None)).collect();
+    let factor_may_change = true;
+    let outcomes = admin.alter_reassignments(&cancellations, factor_may_change).await;
+    let errors = partition_errors(outcomes.map_err(EarlyExit::execution_exception)?);
+    if !errors.is_empty() {
+        let plural = if errors.len() == 1 { "" } else { "s" };
+        let lines = errors.join("\n");
+        return Err(unprefixed_error(format!(
+            "Error cancelling partition reassignment{plural} for:\n{lines}"
+        )));
+    }
+
+    let plural = if active.len() == 1 { "" } else { "s" };
+    let list = comma_separated(active.iter().map(|reassignment| &reassignment.partition));
+    print_line(&format!("Successfully cancelled partition reassignment{plural} for: {list}"));
     Ok(())
 }
 

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use ottla_client::{Admin, ClientError, OffsetSpec, TopicPartition};
 use ottla_protocol::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use ottla_protocol::fetch_response::PartitionData;
 use ottla_record::Batches;
 use ottla_types::{NodeId, Offset, PartitionIndex, Timestamp};
 
@@ -89,7 +90,8 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     loop {
         for (broker, reachable) in &mut is_reachable {
             let fetched = fetch(&admin, *broker, size, &mut partitions).await;
-            let was_reachable = std::mem::replace(reachable, fetched.is_ok());
+            let was_reachable = *reachable;
+            *reachable = fetched.is_ok();
             if was_reachable && let Err(error) = fetched {
                 print_error(&format!(
                     "Temporarily unable to verify the replicas on broker {broker}: {error}"
@@ -97,23 +99,29 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
             }
         }
 
-        let mut advanced = false;
-        for (partition, progress) in &mut partitions {
-            let before = progress.next_offset;
-            progress.compare_replica_batches(&mut |finding| {
-                print_timestamped(&format!("partition {partition}{finding}"))
-            })?;
-            advanced |= before != progress.next_offset;
-        }
+        let has_advanced = compare_all(&mut partitions)?;
 
-        if interval <= reported.elapsed() {
+        if reported.elapsed() >= interval {
             report_max_lag(&partitions);
             reported = Instant::now();
         }
-        if !advanced {
+        if !has_advanced {
             tokio::time::sleep(pause).await;
         }
     }
+}
+
+/// Compares the fetched batches and prints the findings. Returns whether any partition advanced.
+fn compare_all(partitions: &mut ProgressByPartition) -> ToolResult<bool> {
+    let mut has_advanced = false;
+    for (partition, progress) in partitions {
+        let before = progress.next_offset;
+        progress.compare_replica_batches(&mut |finding| {
+            print_timestamped(&format!("partition {partition}{finding}"))
+        })?;
+        has_advanced |= before != progress.next_offset;
+    }
+    Ok(has_advanced)
 }
 
 fn print_timestamped(text: &str) {
@@ -203,21 +211,7 @@ async fn fetch(
             let name = PartitionIndex::from_wire(data.partition_index)
                 .map(|index| TopicPartition::new(topic.topic.as_str(), index));
             let Some(progress) = name.and_then(|name| partitions.get_mut(&name)) else { continue };
-            progress.high_watermark = progress
-                .high_watermark
-                .max(Offset::from_wire(data.high_watermark).unwrap_or_default());
-
-            let bytes = data
-                .records
-                .as_ref()
-                .and_then(|records| records.as_bytes())
-                .cloned()
-                .unwrap_or_default();
-            let batches = Batches::new(bytes).map_while(Result::ok);
-            progress.replicas.insert(
-                broker,
-                batches.map(|batch| (batch.header().last_offset(), batch.header().crc)).collect(),
-            );
+            progress.record_fetch(broker, data);
         }
     }
 
@@ -225,6 +219,17 @@ async fn fetch(
 }
 
 impl PartitionProgress {
+    /// Keeps the batches that `broker` returned for the next comparison.
+    fn record_fetch(&mut self, broker: NodeId, data: &PartitionData) {
+        let high_watermark = Offset::from_wire(data.high_watermark).unwrap_or_default();
+        self.high_watermark = self.high_watermark.max(high_watermark);
+
+        let bytes = data.records.as_ref().and_then(|records| records.as_bytes());
+        let batches = Batches::new(bytes.cloned().unwrap_or_default()).map_while(Result::ok);
+        let checksums = batches.map(|batch| (batch.header().last_offset(), batch.header().crc));
+        self.replicas.insert(broker, checksums.collect());
+    }
+
     /// Compares the batches that all replicas have returned, and advances past them. Fails if batch boundaries differ,
     /// since nothing after that can be compared.
     fn compare_replica_batches(&mut self, report: &mut dyn FnMut(String)) -> ToolResult<()> {

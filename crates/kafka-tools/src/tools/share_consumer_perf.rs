@@ -97,13 +97,7 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     }
 
     let start = Totals { time: now(), ..Totals::default() };
-    let mut tasks: JoinSet<_> =
-        workers.into_iter().map(|worker| worker.consume(Arc::clone(&benchmark))).collect();
-    let mut workers = Vec::new();
-    while let Some(worker) = tasks.join_next().await {
-        workers.push(worker.map_err(std::io::Error::from)??);
-    }
-    workers.sort_by_key(|worker| worker.number);
+    let workers = run_workers(workers, &benchmark).await?;
 
     let mut all = Totals { time: now(), ..Totals::default() };
     for Worker { number, client_id, totals, .. } in &workers {
@@ -129,6 +123,26 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
         }
     }
 
+    close_workers(workers).await;
+    Ok(())
+}
+
+/// Runs the workers concurrently, and returns them in order of their numbers. Fails as soon as one fails.
+async fn run_workers(workers: Vec<Worker>, benchmark: &Arc<Benchmark>) -> ToolResult<Vec<Worker>> {
+    let mut tasks: JoinSet<_> =
+        workers.into_iter().map(|worker| worker.consume(Arc::clone(benchmark))).collect();
+
+    let mut finished = Vec::new();
+    while let Some(joined) = tasks.join_next().await {
+        let consumed = joined.map_err(std::io::Error::from)?;
+        finished.push(consumed?);
+    }
+
+    finished.sort_by_key(|worker| worker.number);
+    Ok(finished)
+}
+
+async fn close_workers(workers: Vec<Worker>) {
     let closing: JoinSet<_> = workers
         .into_iter()
         .map(|worker| timeout(SHORT_CLOSE_TIMEOUT, worker.member.close()))
@@ -138,7 +152,6 @@ pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
             "WARN some records may be redelivered: their acknowledgements were not confirmed",
         );
     }
-    Ok(())
 }
 
 fn new_workers(options: &Options) -> ToolResult<Vec<Worker>> {
@@ -215,10 +228,8 @@ impl Worker {
             self.totals.records += records.len() as u64;
             benchmark.consumed.fetch_add(records.len() as u64, Ordering::Relaxed);
 
-            if benchmark
-                .interval_ms
-                .is_some_and(|interval| interval <= last_read.abs_diff(reported.time))
-            {
+            let since_report_ms = self.totals.time.abs_diff(reported.time);
+            if benchmark.interval_ms.is_some_and(|interval| since_report_ms >= interval) {
                 let stats = benchmark.format_stats(reported, self.totals);
                 print_line(&format!("{stats} for share consumer {}", self.number));
                 reported = self.totals;

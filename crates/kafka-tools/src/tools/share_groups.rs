@@ -265,18 +265,13 @@ fn print_members(group: &GroupDescription, verbose: bool) {
         width(|it| &it.id),
         width(|it| &it.host),
         width(|it| &it.client_id),
-        12,
-        13,
+        12, // #PARTITIONS
+        13, // MEMBER-EPOCH
     ];
 
     let mut rows =
         vec![header_row("GROUP,CONSUMER-ID,HOST,CLIENT-ID,#PARTITIONS,MEMBER-EPOCH,ASSIGNMENT")];
     for member in members {
-        let topics = member.assigned.iter().map(|(topic, indexes)| {
-            let indexes =
-                Vec::from_iter(BTreeSet::from_iter(indexes).iter().map(ToString::to_string));
-            format!("{topic}:{}", indexes.join(","))
-        });
         let count = member.assigned.values().map(Vec::len).sum::<usize>();
         let epoch = member.consumer.as_ref().map(|consumer| consumer.epoch);
         rows.push(vec![
@@ -286,12 +281,23 @@ fn print_members(group: &GroupDescription, verbose: bool) {
             member.client_id.clone(),
             count.to_string(),
             format_or_dash(epoch),
-            Vec::from_iter(topics).join(";"),
+            format_assignment(member),
         ]);
     }
 
     let epoch_column = 5..6;
     print_table(&widths, &rows, epoch_column, verbose);
+}
+
+/// Formats a member's partitions as `topic:0,1;other:2`.
+fn format_assignment(member: &GroupMember) -> String {
+    let mut topics = Vec::new();
+    for (topic, indexes) in &member.assigned {
+        let sorted = BTreeSet::from_iter(indexes);
+        let numbers: Vec<String> = sorted.iter().map(ToString::to_string).collect();
+        topics.push(format!("{topic}:{}", numbers.join(",")));
+    }
+    topics.join(";")
 }
 
 async fn reset_offsets(admin: &Admin, options: &Options) -> ToolResult<()> {

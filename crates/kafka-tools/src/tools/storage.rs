@@ -231,9 +231,9 @@ fn format(args: &ParsedArgs, formatter: &dyn StorageFormatter) -> ToolResult<()>
     let release = args.value("release-version").map(feature_levels::parse_release);
     let release = release.transpose().map_err(EarlyExit::fail_with_stderr)?;
     let levels = requested_feature_levels(args)?;
-    let dynamic = config.quorum.voters.is_empty();
+    let has_dynamic_quorum = config.quorum.voters.is_empty();
     let voters = initial_voters(args, &config, formatter)?;
-    let mut bootstrap = Bootstrap::new(release, &levels, dynamic).map_err(|error| {
+    let mut bootstrap = Bootstrap::new(release, &levels, has_dynamic_quorum).map_err(|error| {
         let text = error.to_string();
         match error {
             BootstrapError::Feature(_) | BootstrapError::NoSuchVersion(_) => {

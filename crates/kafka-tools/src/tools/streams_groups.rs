@@ -203,20 +203,21 @@ async fn execute(options: &Options) -> ToolResult<()> {
         }
         Some("delete") => delete(admin, ids, options.has(DELETE_ALL_INTERNAL_TOPICS)).await,
         Some("reset-offsets") => reset_offsets(admin, &ids, options).await,
-        _ => {
-            let id = options.value("group")?.unwrap_or_default();
-            let mut topics =
-                Vec::from_iter(options.values("input-topic").into_iter().map(str::to_owned));
-            if options.has("all-input-topics") {
-                topics = input_partitions(admin, id)
-                    .await?
-                    .iter()
-                    .map(|(topic, index)| format!("{topic}:{index}"))
-                    .collect();
-            }
-            delete_offsets(admin, id, &Vec::from_iter(topics.iter().map(String::as_str))).await
-        }
+        // The remaining action is `delete-offsets`.
+        _ => delete_input_offsets(admin, options).await,
     }
+}
+
+async fn delete_input_offsets(admin: &Admin, options: &Options) -> ToolResult<()> {
+    let id = options.value("group")?.unwrap_or_default();
+    if !options.has("all-input-topics") {
+        return delete_offsets(admin, id, &options.values("input-topic")).await;
+    }
+
+    let partitions = input_partitions(admin, id).await?;
+    let arguments: Vec<String> =
+        partitions.iter().map(|(topic, index)| format!("{topic}:{index}")).collect();
+    delete_offsets(admin, id, &Vec::from_iter(arguments.iter().map(String::as_str))).await
 }
 
 async fn describe_group(admin: &Admin, id: &str) -> ToolResult<StreamsGroup> {
@@ -280,7 +281,9 @@ async fn delete(admin: &Admin, ids: Vec<String>, with_topics: bool) -> ToolResul
             );
         }
     }
-    let deleted = GROUP_TYPE.delete(admin, ids, ".").await?;
+
+    let line_suffix = ".";
+    let deleted = GROUP_TYPE.delete(admin, ids, line_suffix).await?;
 
     let mut cleaned = Vec::new();
     let mut failed = Vec::new();
@@ -342,6 +345,8 @@ async fn reset_offsets(admin: &Admin, ids: &[String], options: &Options) -> Tool
     Ok(())
 }
 
+/// Plans a group's new offsets. With `--execute`, commits them and deletes the requested internal topics. The plan is
+/// empty if the group is active.
 async fn reset_group(
     admin: &Admin,
     id: &str,
@@ -349,8 +354,10 @@ async fn reset_group(
     file_plans: &OffsetsByGroup,
 ) -> ToolResult<ResetPlan> {
     let group = admin.describe_streams_group(id).await.map_err(runtime_exception)?;
-    if let Some(state) = group.as_ref().map(|it| &it.group.state).filter(|state| *state != "Empty")
+    if let Some(streams) = &group
+        && streams.group.state != "Empty"
     {
+        let state = &streams.group.state;
         print_group_error(&format!(
             "Assignments can only be reset if the group '{id}' is inactive, but the current state is {state}."
         ));

@@ -11,7 +11,10 @@ use ottla_types::{ErrorCode, Offset, PartitionIndex, Timestamp};
 use crate::connect::{Properties, admin};
 use crate::early_exit::{EarlyExit, ToolResult, check_error_code};
 use crate::handle_help_or_version;
-use crate::java::{format_list, partition_hash, sort_in_hash_map_order, sort_in_hash_map_order_by};
+use crate::java::{
+    HASH_MAP_CAPACITY, format_list, partition_hash, sort_in_hash_map_order,
+    sort_in_hash_map_order_by,
+};
 use crate::java_time::{now, parse_datetime_ms, parse_duration_ms};
 use crate::joptsimple::{OptionSpec, Options, flag, option_with_argument};
 use crate::output::{print_error, print_line};
@@ -150,6 +153,8 @@ async fn reset(options: &Options) -> ToolResult<()> {
             "----Dry run displays the actions which will be performed when running Streams Reset Tool----",
         );
     }
+
+    // A missing topic does not stop the reset; it only makes the tool fail at the end.
     let all_found = reset.print_topics();
     Box::pin(reset.reset_offsets()).await?;
 
@@ -176,7 +181,7 @@ impl ApplicationReset<'_> {
             [self.topics_of_kind("input"), self.topics_of_kind("intermediate")].concat();
         let all = self.topics.keys().map(String::as_str);
         let mut all: Vec<&str> = all.filter(|name| !crate::java::is_internal_topic(name)).collect();
-        sort_in_hash_map_order(&mut all, 16, |name| name);
+        sort_in_hash_map_order(&mut all, HASH_MAP_CAPACITY, |name| name);
         all.retain(|name| is_internal_topic_of(self.group, name) && !user_topics.contains(name));
 
         let specified = self.topics_of_kind("internal");
@@ -242,25 +247,27 @@ impl ApplicationReset<'_> {
             );
         }
 
-        let mut kinds = vec![("input", "Reset-offsets", " "), ("intermediate", "Seek-to-end", "")];
-        kinds.retain(|(kind, ..)| !self.topics_of_kind(kind).is_empty());
-        if kinds.is_empty() {
+        let input = self.topics_of_kind("input");
+        let intermediate = self.topics_of_kind("intermediate");
+        if input.is_empty() && intermediate.is_empty() {
             print_line("No input or intermediate topics specified. Skipping seek.");
         }
-        for (kind, action, _) in &kinds {
+        if !input.is_empty() {
+            print_line(&format!("Reset-offsets for input topics {}", format_list(&input)));
+        }
+        if !intermediate.is_empty() {
             print_line(&format!(
-                "{action} for {kind} topics {}",
-                format_list(self.topics_of_kind(kind))
+                "Seek-to-end for intermediate topics {}",
+                format_list(&intermediate)
             ));
         }
 
         let mut all_found = true;
-        for (kind, _, blank) in kinds {
-            let missing = self
-                .topics_of_kind(kind)
-                .into_iter()
-                .filter(|name| !self.topics.contains_key(*name));
-            let lines: String = missing.map(|name| format!("\nTopic:{blank}{name}")).collect();
+        for (kind, names, label) in
+            [("input", input, "Topic: "), ("intermediate", intermediate, "Topic:")]
+        {
+            let missing = names.into_iter().filter(|name| !self.topics.contains_key(*name));
+            let lines: String = missing.map(|name| format!("\n{label}{name}")).collect();
             if !lines.is_empty() {
                 print_line(&format!("Following {kind} topics are not found, skipping them{lines}"));
                 all_found = false;
@@ -271,18 +278,20 @@ impl ApplicationReset<'_> {
 
     async fn reset_offsets(&self) -> ToolResult<()> {
         let group = self.group;
-        let mut offsets = self.list_offsets("input", OffsetSpec::Latest).await?;
-        if !offsets.is_empty() {
+        let input_ends = self.list_offsets("input", OffsetSpec::Latest).await?;
+        let mut offsets = Offsets::new();
+        if !input_ends.is_empty() {
             print_line(&format!(
                 "Following input topics offsets will be reset to (for consumer group {group})"
             ));
-            offsets = self.target_offsets(offsets).await?;
+            offsets = self.target_offsets(input_ends).await?;
             for ((topic, index), offset) in sort_in_java_hash_order(&offsets) {
                 print_line(&format!("Topic: {topic} Partition: {index} Offset: {offset}"));
             }
         }
 
         let mut ends = self.list_offsets("intermediate", OffsetSpec::Latest).await?;
+        // A topic in both lists is reset as an input topic.
         ends.retain(|partition, _| !offsets.contains_key(partition));
         if !ends.is_empty() {
             print_line(&format!(
@@ -331,11 +340,13 @@ impl ApplicationReset<'_> {
                 bases.extend(committed.into_iter().map(|(key, entry)| (key, entry.offset)));
                 (bases, number()?)
             }
+            // `--to-earliest`, which is the default.
             _ => return Ok(start_offsets),
         };
 
         let mut targets = Offsets::new();
         for (key, end) in sort_in_java_hash_order(&ends) {
+            // Only `--from-file` can leave out a partition.
             let Some(base) = bases.get(key) else {
                 let (topic, index) = key;
                 return Err(EarlyExit::illegal_argument(format!(
@@ -409,7 +420,9 @@ fn clamp_to_log_range(requested: i64, start: Offset, end: Offset) -> Offset {
 
 fn sort_in_java_hash_order(offsets: &Offsets) -> Vec<(&Partition, &Offset)> {
     let mut all: Vec<_> = offsets.iter().collect();
-    sort_in_hash_map_order_by(&mut all, 16, |((topic, index), _)| partition_hash(topic, *index));
+    sort_in_hash_map_order_by(&mut all, HASH_MAP_CAPACITY, |((topic, index), _)| {
+        partition_hash(topic, *index)
+    });
     all
 }
 

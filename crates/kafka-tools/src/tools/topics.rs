@@ -15,7 +15,7 @@ use ottla_types::{ErrorCode, NodeId, Uuid};
 use crate::connect::{Properties, admin};
 use crate::early_exit::{EarlyExit, ToolResult, check_error_code};
 use crate::handle_help_or_version;
-use crate::java::{IncludeList, is_internal_topic, sort_in_hash_map_order};
+use crate::java::{HASH_MAP_CAPACITY, IncludeList, is_internal_topic, sort_in_hash_map_order};
 use crate::joptsimple::{OptionSpec, Options, flag, option_with_argument};
 use crate::missing_topics::hint_missing_topics;
 use crate::output::print_line;
@@ -232,6 +232,7 @@ fn parse_topic_spec(options: &Options) -> ToolResult<TopicSpec> {
     Ok(TopicSpec { partitions, replication_factor, assignment, configs })
 }
 
+/// Parses `1:2,2:3`: commas separate the partitions, and colons their replicas.
 fn parse_assignment(text: &str) -> ToolResult<Vec<Vec<NodeId>>> {
     let mut all: Vec<Vec<NodeId>> = Vec::new();
     for (index, list) in text.split(',').enumerate() {
@@ -243,6 +244,7 @@ fn parse_assignment(text: &str) -> ToolResult<Vec<Vec<NodeId>>> {
             })?;
             brokers.push(NodeId(id));
         }
+
         let mut seen = HashSet::new();
         let duplicates: Vec<String> =
             brokers.iter().filter(|id| !seen.insert(**id)).map(ToString::to_string).collect();
@@ -326,6 +328,7 @@ async fn alter(admin: &Admin, options: &Options) -> ToolResult<()> {
         if !spec.assignment.is_empty() {
             let existing_count =
                 admin.client().refreshed_topic(&name, false).await?.partitions.len();
+            // The option lists all partitions, but the request takes only the new ones.
             let added = spec.assignment.iter().skip(existing_count).map(|brokers| {
                 let broker_ids = brokers.iter().map(|id| id.to_wire()).collect();
                 create_partitions_request::CreatePartitionsAssignment { broker_ids }
@@ -395,17 +398,7 @@ async fn matching_topics(admin: &Admin, options: &Options) -> ToolResult<Vec<Str
 }
 
 async fn describe(admin: &Admin, options: &Options) -> ToolResult<()> {
-    let id = match options.value("topic-id")? {
-        None => None,
-        Some(text) => {
-            let id: Option<Uuid> = text.parse().ok();
-            let id = id.ok_or_else(|| {
-                EarlyExit::illegal_argument(format!("Input string `{text}` decoded as 0 bytes, which is not equal to the expected 16 bytes of a base64-encoded UUID"))
-            })?;
-            Some(id).filter(|id| !id.is_zero())
-        }
-    };
-
+    let id = requested_topic_id(options)?;
     let mut names = match id {
         None => require_matching_topics(admin, options).await?,
         Some(id) => {
@@ -421,8 +414,8 @@ async fn describe(admin: &Admin, options: &Options) -> ToolResult<()> {
         }
     };
 
-    let count = names.len();
-    sort_in_hash_map_order(&mut names, count, |name| name);
+    let capacity = names.len();
+    sort_in_hash_map_order(&mut names, capacity, |name| name);
 
     let live: HashSet<NodeId> =
         admin.describe_cluster().await?.brokers.iter().map(|node| node.id).collect();
@@ -434,7 +427,7 @@ async fn describe(admin: &Admin, options: &Options) -> ToolResult<()> {
         let topic = describe_topic_partitions(admin, name, limit).await?;
         let resource = ConfigResource::new(ResourceType::Topic, name.as_str());
         let mut configs = admin.describe_configs(&resource, None, false).await?;
-        sort_in_hash_map_order(&mut configs, 16, |entry| &entry.name);
+        sort_in_hash_map_order(&mut configs, HASH_MAP_CAPACITY, |entry| &entry.name);
 
         let printer = TopicPrinter {
             options,
@@ -449,6 +442,18 @@ async fn describe(admin: &Admin, options: &Options) -> ToolResult<()> {
     Ok(())
 }
 
+/// The value of `--topic-id`. The zero UUID counts as absent.
+fn requested_topic_id(options: &Options) -> ToolResult<Option<Uuid>> {
+    let Some(text) = options.value("topic-id")? else { return Ok(None) };
+    let Ok(id) = text.parse::<Uuid>() else {
+        return Err(EarlyExit::illegal_argument(format!(
+            "Input string `{text}` decoded as 0 bytes, which is not equal to the expected 16 bytes of a base64-encoded UUID"
+        )));
+    };
+    Ok(if id.is_zero() { None } else { Some(id) })
+}
+
+/// Describes a topic in pages of `limit` partitions, and merges the pages.
 async fn describe_topic_partitions(
     admin: &Admin,
     name: &str,

@@ -14,7 +14,7 @@ use crate::argparse4j::{
 };
 use crate::connect::{Properties, admin};
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::java::{partition_hash, sort_in_hash_map_order_by};
+use crate::java::{HASH_MAP_CAPACITY, partition_hash, sort_in_hash_map_order_by};
 use crate::java_time::now;
 use crate::output::print_tabbed;
 
@@ -178,7 +178,7 @@ async fn describe(admin: &Admin, id: &str) -> ToolResult<()> {
     let action = format!("describe transaction state of transactional-id `{id}`");
     let mut transaction =
         admin.describe_transaction(id).await.map_err(with_failure_context(&action))?;
-    sort_in_hash_map_order_by(&mut transaction.partitions, 16, |it| {
+    sort_in_hash_map_order_by(&mut transaction.partitions, HASH_MAP_CAPACITY, |it| {
         partition_hash(&it.topic, it.partition)
     });
 
@@ -291,8 +291,8 @@ async fn find_hanging(admin: &Admin, args: &ParsedArgs) -> ToolResult<()> {
             .map_err(with_failure_context("describe topics"))?,
     };
 
-    let cutoff_ms =
-        now() - i64::from(args.number("max-transaction-timeout").unwrap_or(15)) * 60_000;
+    let timeout_minutes = args.number("max-transaction-timeout").unwrap_or(15);
+    let cutoff_ms = now() - i64::from(timeout_minutes) * 60_000;
     let found = hanging_transactions(admin, &partitions, broker, cutoff_ms)
         .await
         .map_err(with_failure_context("find hanging transactions"))?;
@@ -361,7 +361,7 @@ async fn hanging_transactions<'a>(
         );
     }
 
-    let ids: BTreeMap<_, _> = admin
+    let transactional_ids: BTreeMap<_, _> = admin
         .list_transactions()
         .await?
         .into_iter()
@@ -370,17 +370,26 @@ async fn hanging_transactions<'a>(
 
     let mut found = Vec::new();
     for (partition, state) in open {
-        let is_tracked = match ids.get(&state.producer) {
+        let is_tracked = match transactional_ids.get(&state.producer) {
+            Some(id) => transaction_includes(admin, id, partition).await?,
             None => false,
-            Some(id) => match admin.describe_transaction(id).await {
-                Ok(transaction) => transaction.partitions.contains(partition),
-                Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => false,
-                Err(error) => return Err(error),
-            },
         };
         if !is_tracked {
             found.push((partition, state));
         }
     }
     Ok(found)
+}
+
+/// Whether the coordinator lists `partition` in the transaction with this transactional ID.
+async fn transaction_includes(
+    admin: &Admin,
+    id: &str,
+    partition: &TopicPartition,
+) -> Result<bool, ClientError> {
+    match admin.describe_transaction(id).await {
+        Ok(transaction) => Ok(transaction.partitions.contains(partition)),
+        Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => Ok(false),
+        Err(error) => Err(error),
+    }
 }

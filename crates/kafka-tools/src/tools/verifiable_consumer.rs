@@ -244,6 +244,8 @@ impl<'a> VerifiableConsumer<'a> {
             "records_consumed",
             &[&json!({"count": records.len(), "partitions": summaries})],
         );
+
+        // If stdout is closed, no record counts as printed. Each partition rewinds to its first unprinted record.
         let unprinted = if is_printed { excess } else { &records };
         for first in unprinted
             .chunk_by(|one, other| one.partition == other.partition)

@@ -130,16 +130,16 @@ fn client_and_options(args: &ParsedArgs) -> ToolResult<(Client, ProducerOptions)
     file.entries().for_each(|(key, value)| properties.set(key, value));
 
     let retries = properties.get("retries").unwrap_or("0");
-    let retries = Some(retries.trim().parse().map_err(|_| {
+    let retries = retries.trim().parse().map_err(|_| {
         EarlyExit::config_exception(format!(
             "Invalid value {retries} for configuration retries: Not a number of type INT"
         ))
-    })?);
+    })?;
 
     let (client, settings) = client_and_settings(&properties, "producer-1")?;
     let mut options = settings.producer;
-    options.retries = retries;
-    if options.retries == Some(0) {
+    options.retries = Some(retries);
+    if retries == 0 {
         if properties.is_true("enable.idempotence") {
             return Err(EarlyExit::config_exception(
                 "enable.idempotence=true requires retries above 0, and this tool's default is 0",
@@ -179,6 +179,7 @@ impl Workload {
 
         Ok(Self {
             topic: args.value("topic").unwrap_or_default().to_owned(),
+            // An absent or negative count means no limit.
             records: args
                 .number("max-messages")
                 .and_then(|it| it.try_into().ok())
@@ -206,6 +207,7 @@ impl Workload {
                 tokio::time::sleep_until(start + due).await;
             }
 
+            // With `--message-create-time`, the first record has exactly that timestamp.
             let elapsed_ms = if number == 0 {
                 0
             } else {

@@ -46,13 +46,10 @@ const GRAMMAR: Grammar = Grammar {
 
 pub(super) async fn run(arguments: &[String]) -> ToolResult<()> {
     let args = GRAMMAR.parse_or_help(arguments)?;
-    if args
-        .value("acknowledgement-mode")
-        .is_some_and(|mode| !["auto", "sync", "async"].contains(&&*mode.to_lowercase()))
+    if let Some(mode) = args.value("acknowledgement-mode")
+        && !matches!(mode.to_lowercase().as_str(), "auto" | "sync" | "async")
     {
-        return Err(GRAMMAR.early_exit_for(
-            GRAMMAR.usage_error("--acknowledgement-mode must be auto, sync or async".to_owned()),
-        ));
+        return Err(GRAMMAR.reject("--acknowledgement-mode must be auto, sync or async"));
     }
 
     let [bootstrap, group, topic] =

@@ -148,25 +148,25 @@ impl GssCredential {
             .map(|(key, value)| KeyValue { key: key.as_ptr(), value: value.as_ptr() })
             .collect();
         let count = OmUint32::try_from(elements.len()).unwrap_or(0);
-        let store = KeyValues { count, elements: elements.as_mut_ptr() };
-        let store = if count == 0 { null() } else { &raw const store };
+        let key_values = KeyValues { count, elements: elements.as_mut_ptr() };
+        let raw_store = if count == 0 { null() } else { &raw const key_values };
 
         let mut mechanism = oid(KERBEROS);
         let mut mechanisms = OidSet { count: 1, elements: &raw mut mechanism };
         let mut raw = null_mut();
         let mut minor = 0;
-        let name = name.as_ref().map_or(null_mut(), |name| name.raw);
+        let raw_name = name.as_ref().map_or(null_mut(), |name| name.raw);
 
         // SAFETY: every pointer is either null where the API allows it, or points to a local that outlives the call.
         // The library copies whatever it retains.
         let status = unsafe {
             (library.0.acquire_cred_from)(
                 &raw mut minor,
-                name,
+                raw_name,
                 INDEFINITE,
                 &raw mut mechanisms,
                 usage,
-                store,
+                raw_store,
                 &raw mut raw,
                 null_mut(),
                 null_mut(),

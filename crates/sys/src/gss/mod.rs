@@ -124,14 +124,15 @@ impl GssContext {
             )
         };
 
-        let message = library.take_buffer(output);
+        // Take the output first, so that it is released even after a failure.
+        let reply = library.take_buffer(output);
         library.check_status(status, minor, "accept the client's ticket")?;
 
         let is_done = status & CONTINUE_NEEDED == 0;
         if is_done {
             self.peer = Some(library.principal_name(&client)?);
         }
-        Ok(GssStep { message, is_done })
+        Ok(GssStep { message: reply, is_done })
     }
 
     /// Produces the client's next token for a service such as `kafka@host`. Pass an empty message to get the first
@@ -196,11 +197,12 @@ impl GssContext {
                 null_mut(),
             )
         })?;
-        let message = library.take_buffer(output);
+        // Take the output first, so that it is released even after a failure.
+        let reply = library.take_buffer(output);
         library.check_status(status, *minor, "obtain a service ticket")?;
 
         self.target = Some(target);
-        Ok(GssStep { message, is_done: status & CONTINUE_NEEDED == 0 })
+        Ok(GssStep { message: reply, is_done: status & CONTINUE_NEEDED == 0 })
     }
 
     /// The client's principal name including the realm, such as `ada@EXAMPLE.COM`, once it has authenticated.

@@ -12,7 +12,9 @@ use super::describe::{describe_configs, entity_quotas};
 use super::{Entities, INVALID_CONFIG, UNSUPPORTED, check_broker_id, resource_type, singular};
 use crate::connect::Properties;
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::java::{parse_double, scala_filtered_order, scala_order, sort_in_hash_map_order};
+use crate::java::{
+    HASH_MAP_CAPACITY, parse_double, scala_filtered_order, scala_order, sort_in_hash_map_order,
+};
 use crate::joptsimple::Options;
 use crate::output::print_line;
 
@@ -112,7 +114,7 @@ fn configs_to_add(options: &Options) -> ToolResult<Vec<(String, String)>> {
     }
 
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "$._-".contains(letter);
-    sort_in_hash_map_order(&mut configs, 16, |(key, _)| key);
+    sort_in_hash_map_order(&mut configs, HASH_MAP_CAPACITY, |(key, _)| key);
     match configs.iter().find(|(key, _)| !key.chars().all(is_plain)) {
         Some((key, _)) => Err(EarlyExit::illegal_argument(format!(
             "Invalid character found for config key: {key}"
@@ -251,43 +253,55 @@ async fn alter_user_or_client(
 
 /// Checks that the keys are valid for the user or client entity.
 fn check_keys(entities: &Entities, changes: &Changes) -> ToolResult<()> {
+    // The only valid pair of types is `users` and `clients`.
     let has_client = entities.kind() == "clients" || entities.types.len() == 2;
-    let (config_kind, entity_type) = match has_client {
-        true => ("quota", "clients"),
-        false => ("quota and SCRAM credential", "users"),
-    };
-
-    let (mechanisms, unknown) = classify_non_quota_keys(changes.added_keys());
-    let mut unknown = scala_filtered_order(unknown, changes.add.len());
     if has_client {
-        unknown = scala_union(unknown, &mechanisms);
-    }
-    // Scala prints a map's key set as `Set`, but a union of more than four keys as `HashSet`.
-    let set = if has_client && unknown.len() > 4 { "HashSet" } else { "Set" };
-
-    let unexpected = |action: &str, list: &str, names: &[String]| {
-        EarlyExit::illegal_argument(format!(
-            "Only {config_kind} configs can be {action} for '{entity_type}' using --bootstrap-server. Unexpected config names: \
-             {list}({})",
-            names.join(", ")
-        ))
-    };
-    if !unknown.is_empty() {
-        return Err(unexpected("added", set, &unknown));
+        return check_client_keys(changes);
     }
 
-    let (mechanisms, mut unknown) = classify_non_quota_keys(changes.delete.clone());
-    if has_client {
-        unknown.extend(mechanisms);
-    }
-    if !unknown.is_empty() {
-        return Err(unexpected("deleted", "ArrayBuffer", &unknown));
-    }
-
-    if has_client || changes.keys(|key| scram_mechanism(key).is_some()).is_empty() {
+    check_user_keys(changes)?;
+    if changes.keys(|key| scram_mechanism(key).is_some()).is_empty() {
         return Ok(());
     }
     check_scram_change(entities, changes)
+}
+
+/// A client has only quotas.
+fn check_client_keys(changes: &Changes) -> ToolResult<()> {
+    let (mechanisms, unknown) = classify_non_quota_keys(changes.added_keys());
+    let added = scala_union(scala_filtered_order(unknown, changes.add.len()), &mechanisms);
+    // Scala prints a union of more than four keys as `HashSet`.
+    let collection = if added.len() > 4 { "HashSet" } else { "Set" };
+    reject_keys("Only quota configs can be added for 'clients'", collection, &added)?;
+
+    let (mechanisms, unknown) = classify_non_quota_keys(changes.delete.clone());
+    let deleted = [unknown, mechanisms].concat();
+    reject_keys("Only quota configs can be deleted for 'clients'", "ArrayBuffer", &deleted)
+}
+
+/// A user has quotas and SCRAM credentials.
+fn check_user_keys(changes: &Changes) -> ToolResult<()> {
+    let (_, unknown) = classify_non_quota_keys(changes.added_keys());
+    let added = scala_filtered_order(unknown, changes.add.len());
+    reject_keys("Only quota and SCRAM credential configs can be added for 'users'", "Set", &added)?;
+
+    let (_, deleted) = classify_non_quota_keys(changes.delete.clone());
+    reject_keys(
+        "Only quota and SCRAM credential configs can be deleted for 'users'",
+        "ArrayBuffer",
+        &deleted,
+    )
+}
+
+/// Fails if there are any `keys`, and prints them as the Scala type `collection`.
+fn reject_keys(rule: &str, collection: &str, keys: &[String]) -> ToolResult<()> {
+    if keys.is_empty() {
+        return Ok(());
+    }
+    Err(EarlyExit::illegal_argument(format!(
+        "{rule} using --bootstrap-server. Unexpected config names: {collection}({})",
+        keys.join(", ")
+    )))
 }
 
 /// Checks that a change of SCRAM credentials names its user and includes no quotas.

@@ -11,7 +11,8 @@ use super::{Entities, check_broker_id, resource_type, singular};
 use crate::connect::list_nodes;
 use crate::early_exit::{EarlyExit, ToolResult};
 use crate::java::{
-    format_double, hash, scala_order, sort_in_hash_map_order, sort_in_hash_map_order_by,
+    HASH_MAP_CAPACITY, format_double, hash, scala_order, sort_in_hash_map_order,
+    sort_in_hash_map_order_by,
 };
 use crate::missing_topics::hint_missing_topics;
 use crate::output::print_line;
@@ -28,11 +29,16 @@ pub(super) async fn run(admin: &Admin, entities: &Entities, all: bool) -> ToolRe
         print_line(&format_quotas(entity_quotas));
     }
 
+    // Only named users have SCRAM credentials. An empty name stands for the default entity.
     let is_default = entities.names.iter().any(String::is_empty);
     if entities.kind() == "ips" || entities.has("clients") || is_default {
         return Ok(());
     }
 
+    print_scram_credentials(admin, entities).await
+}
+
+async fn print_scram_credentials(admin: &Admin, entities: &Entities) -> ToolResult<()> {
     let names: Vec<&str> = entities.names.iter().map(String::as_str).collect();
     let users =
         admin.describe_scram_credentials(&names).await.map_err(EarlyExit::execution_exception)?;
@@ -59,6 +65,8 @@ pub(super) async fn run(admin: &Admin, entities: &Entities, all: bool) -> ToolRe
     Ok(())
 }
 
+/// Prints the configs of the resource `name`, or of every resource of this type. Without `all`, prints only the
+/// dynamic configs.
 async fn describe_resources(
     admin: &Admin,
     kind: &str,
@@ -92,29 +100,34 @@ async fn describe_resources(
         });
 
         for entry in describe_configs(admin, kind, &name, all).await? {
-            let value = |value: Option<&str>| value.unwrap_or("null").to_owned();
-            let synonyms = entry.synonyms.iter().map(|item| {
-                format!("{}:{}={}", item.source.name(), item.name, value(item.value.as_deref()))
-            });
-            let synonyms: Vec<String> = synonyms.collect();
-            print_line(&format!(
-                "  {}={} sensitive={} synonyms={{{}}}",
-                entry.name,
-                value(entry.value.as_deref()),
-                entry.sensitive,
-                synonyms.join(", ")
-            ));
+            print_line(&format_config(&entry));
         }
     }
 
     Ok(())
 }
 
+fn format_config(entry: &ConfigEntry) -> String {
+    let mut synonyms = Vec::new();
+    for synonym in &entry.synonyms {
+        let value = synonym.value.as_deref().unwrap_or("null");
+        synonyms.push(format!("{}:{}={value}", synonym.source.name(), synonym.name));
+    }
+
+    format!(
+        "  {}={} sensitive={} synonyms={{{}}}",
+        entry.name,
+        entry.value.as_deref().unwrap_or("null"),
+        entry.sensitive,
+        synonyms.join(", ")
+    )
+}
+
 async fn all_topics(admin: &Admin) -> ToolResult<Vec<String>> {
     let all_topics =
         admin.client().metadata(None, false).await.map_err(EarlyExit::execution_exception)?.topics;
     let mut names: Vec<String> = all_topics.into_iter().map(|topic| topic.name).collect();
-    sort_in_hash_map_order(&mut names, 16, |name| name);
+    sort_in_hash_map_order(&mut names, HASH_MAP_CAPACITY, |name| name);
     Ok(names)
 }
 
@@ -128,7 +141,7 @@ async fn all_broker_ids(admin: &Admin) -> ToolResult<Vec<String>> {
 async fn all_groups(admin: &Admin) -> ToolResult<Vec<String>> {
     let all_groups = admin.list_groups().await.map_err(EarlyExit::execution_exception)?;
     let mut ids: Vec<String> = all_groups.into_iter().map(|group| group.id).collect();
-    sort_in_hash_map_order(&mut ids, 16, |id| id);
+    sort_in_hash_map_order(&mut ids, HASH_MAP_CAPACITY, |id| id);
     Ok(ids)
 }
 
@@ -222,9 +235,9 @@ pub(super) async fn describe_configs(
         .describe_configs(&resource, None, false)
         .await
         .map_err(EarlyExit::execution_exception)?;
-    found.retain(|entry| {
-        all || dynamic_source.is_none_or(|dynamic_source| entry.source == dynamic_source)
-    });
+    if !all && let Some(dynamic_source) = dynamic_source {
+        found.retain(|entry| entry.source == dynamic_source);
+    }
     Ok(found)
 }
 

@@ -26,38 +26,33 @@ pub(super) struct LineReader {
 impl LineReader {
     pub(super) fn new(properties: &Properties) -> ToolResult<Self> {
         let text = |key: &str, default: &str| properties.get(key).unwrap_or(default).to_owned();
-        let key = text("key.separator", "\t");
-        let headers = text("headers.delimiter", "\t");
-        let separator = text("headers.separator", ",");
-        let key_separator = text("headers.key.separator", ":");
+        let key_separator = text("key.separator", "\t");
+        let headers_delimiter = text("headers.delimiter", "\t");
+        let headers_separator = text("headers.separator", ",");
+        let headers_key_separator = text("headers.key.separator", ":");
         let null_marker = properties.get("null.marker").map(str::to_owned);
 
-        let separators = [
-            ("headers.delimiter", &headers),
-            ("headers.separator", &separator),
-            ("headers.key.separator", &key_separator),
+        let header_settings = [
+            ("headers.delimiter", &headers_delimiter),
+            ("headers.separator", &headers_separator),
+            ("headers.key.separator", &headers_key_separator),
         ];
-        for (index, (name, value)) in separators.iter().enumerate() {
-            if let Some((other, _)) = separators.iter().skip(index + 1).find(|(_, it)| it == value)
-            {
-                return Err(kafka_exception(format!("{name} and {other} may not be equal")));
-            }
+        for (index, setting) in header_settings.into_iter().enumerate() {
+            check_differs(setting, header_settings.into_iter().skip(index + 1))?;
         }
-
-        let with_key = [&[("key.separator", &key)][..], &separators].concat();
-        let marker = null_marker.as_ref();
-        if let Some((name, _)) = with_key.iter().find(|(_, value)| Some(*value) == marker) {
-            return Err(kafka_exception(format!("null.marker and {name} may not be equal")));
+        if let Some(marker) = &null_marker {
+            check_differs(("null.marker", marker), [("key.separator", &key_separator)])?;
+            check_differs(("null.marker", marker), header_settings)?;
         }
 
         let headers_separator = ottla_pattern::Dialect::Java
-            .compile(&separator)
+            .compile(&headers_separator)
             .map_err(|error| EarlyExit::illegal_argument(format!("headers.separator: {error}")))?;
         Ok(Self {
-            key: properties.is_true("parse.key").then_some(key),
-            headers: properties.is_true("parse.headers").then_some(headers),
+            key: properties.is_true("parse.key").then_some(key_separator),
+            headers: properties.is_true("parse.headers").then_some(headers_delimiter),
             headers_separator,
-            headers_key_separator: key_separator,
+            headers_key_separator,
             ignore_error: properties.is_true("ignore.error"),
             null_marker,
             line_number: 0,
@@ -126,6 +121,23 @@ impl LineReader {
     fn to_nullable_bytes(&self, text: &str) -> Option<Bytes> {
         (!self.is_null(text)).then(|| Bytes::copy_from_slice(text.as_bytes()))
     }
+}
+
+/// A property's name and value.
+type Setting<'a> = (&'a str, &'a String);
+
+/// Fails if one of `others` has the same value as `setting`.
+fn check_differs<'a>(
+    setting: Setting<'a>,
+    others: impl IntoIterator<Item = Setting<'a>>,
+) -> ToolResult<()> {
+    let (name, value) = setting;
+    for (other_name, other_value) in others {
+        if value == other_value {
+            return Err(kafka_exception(format!("{name} and {other_name} may not be equal")));
+        }
+    }
+    Ok(())
 }
 
 fn kafka_exception(message: String) -> EarlyExit {

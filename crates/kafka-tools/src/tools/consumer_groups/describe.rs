@@ -61,7 +61,8 @@ fn print_state_notice(group: &GroupDescription, rows: usize) -> bool {
 struct OffsetRow {
     topic: String,
     partition: PartitionIndex,
-    committed: Option<(Offset, Option<LeaderEpoch>)>,
+    committed: Option<Offset>,
+    leader_epoch: Option<LeaderEpoch>,
     end: Option<Offset>,
     owner: Owner,
 }
@@ -121,13 +122,14 @@ async fn offset_rows(admin: &Admin, group: &GroupDescription) -> ToolResult<Vec<
         partitions.sort();
         let end_offsets = lookup_offsets(admin, &partitions, OffsetSpec::Latest).await?;
         for key in partitions {
-            let commit = committed.get(&key).map(|commit| (commit.offset, commit.leader_epoch));
+            let commit = committed.get(&key);
             let end = end_offsets.get(&key).copied();
             let (topic, partition) = key;
             offset_rows.push(OffsetRow {
                 topic,
                 partition,
-                committed: commit,
+                committed: commit.map(|commit| commit.offset),
+                leader_epoch: commit.and_then(|commit| commit.leader_epoch),
                 end,
                 owner: owner.clone(),
             });
@@ -154,20 +156,7 @@ fn print_offsets(group: &GroupDescription, rows: &[OffsetRow], verbose: bool) {
         return;
     }
 
-    let widest =
-        |text: fn(&OffsetRow) -> &str| rows.iter().map(|row| text(row).len()).max().unwrap_or(0);
-    let widths = [
-        group.id.len().max(15),
-        widest(|row| &row.topic).max(15),
-        10,
-        15,
-        15,
-        15,
-        15,
-        widest(|row| &row.owner.member_id).max(15),
-        widest(|row| &row.owner.host).max(15),
-    ];
-
+    let widths = offset_column_widths(group, rows);
     let mut out = String::new();
     let mut line = |cells: [&str; 10]| {
         out.push('\n');
@@ -195,13 +184,13 @@ fn print_offsets(group: &GroupDescription, rows: &[OffsetRow], verbose: bool) {
 
     for row in rows {
         let lag =
-            row.committed.zip(row.end).map(|((offset, _), end)| end.to_wire() - offset.to_wire());
+            row.committed.zip(row.end).map(|(committed, end)| end.to_wire() - committed.to_wire());
         line([
             &group.id,
             &row.topic,
             &row.partition.to_string(),
-            &format_or_dash(row.committed.and_then(|(_, epoch)| epoch)),
-            &format_or_dash(row.committed.map(|(offset, _)| offset)),
+            &format_or_dash(row.leader_epoch),
+            &format_or_dash(row.committed),
             &format_or_dash(row.end),
             &format_or_dash(lag),
             &row.owner.member_id,
@@ -212,6 +201,23 @@ fn print_offsets(group: &GroupDescription, rows: &[OffsetRow], verbose: bool) {
 
     out.push('\n');
     print_bytes(out.as_bytes());
+}
+
+/// The widths of all columns but the last.
+fn offset_column_widths(group: &GroupDescription, rows: &[OffsetRow]) -> [usize; 9] {
+    let widest =
+        |text: fn(&OffsetRow) -> &str| rows.iter().map(|row| text(row).len()).max().unwrap_or(0);
+    [
+        group.id.len().max(15),
+        widest(|row| &row.topic).max(15),
+        10, // PARTITION
+        15, // LEADER-EPOCH
+        15, // CURRENT-OFFSET
+        15, // LOG-END-OFFSET
+        15, // LAG
+        widest(|row| &row.owner.member_id).max(15),
+        widest(|row| &row.owner.host).max(15),
+    ]
 }
 
 fn format_or_dash(value: Option<impl ToString>) -> String {
@@ -259,7 +265,7 @@ fn print_members(group: &GroupDescription, verbose: bool) {
 /// The layout of the members table.
 struct MemberColumns {
     verbose: bool,
-    static_members: bool,
+    has_static_members: bool,
     is_migrating: bool,
     widths: [usize; 10],
 }
@@ -268,12 +274,6 @@ impl MemberColumns {
     fn new(group: &GroupDescription, has_rows: bool, verbose: bool) -> Self {
         // If `has_rows` is false, only the header is printed.
         let members: &[GroupMember] = if has_rows { &group.members } else { &[] };
-        let has_member_with = |upgraded: bool| {
-            let matches = |member: &GroupMember| {
-                member.consumer.as_ref().is_some_and(|c| c.upgraded == Some(upgraded))
-            };
-            members.iter().any(matches)
-        };
         let widest = |min_width: usize, len: fn(&GroupMember) -> usize| {
             members.iter().map(len).max().unwrap_or(0).max(min_width)
         };
@@ -284,18 +284,22 @@ impl MemberColumns {
             widest(17, |member| member.instance_id.as_ref().map_or(0, String::len)),
             widest(15, |member| member.host.len()),
             widest(15, |member| member.client_id.len()),
-            15,
-            15,
+            15, // #PARTITIONS
+            15, // CURRENT-EPOCH
             widest(20, |member| format_assignment(&member.assigned).len()),
-            15,
+            15, // TARGET-EPOCH
             widest(20, |member| format_target_assignment(member).len()),
         ];
 
-        let static_members = members.iter().any(|member| member.instance_id.is_some());
+        // A group is migrating between protocols while it has both upgraded and classic members.
+        let upgraded = || members.iter().filter_map(|member| member.consumer.as_ref()?.upgraded);
+        let has_upgraded_member = upgraded().any(|is_upgraded| is_upgraded);
+        let has_classic_member = upgraded().any(|is_upgraded| !is_upgraded);
+
         Self {
             verbose,
-            static_members,
-            is_migrating: has_member_with(true) && has_member_with(false),
+            has_static_members: members.iter().any(|member| member.instance_id.is_some()),
+            is_migrating: has_upgraded_member && has_classic_member,
             widths,
         }
     }
@@ -305,7 +309,7 @@ impl MemberColumns {
         let column_count = if self.verbose { 10 } else { 6 };
         for (column, (cell, width)) in cells.iter().zip(self.widths).enumerate().take(column_count)
         {
-            if column != 2 || self.static_members {
+            if column != 2 || self.has_static_members {
                 // The last column of the verbose table is not padded.
                 let gap = if column == 9 { "" } else { " " };
                 out.push_str(&format!("{cell:<width$}{gap}"));
@@ -336,20 +340,21 @@ fn format_target_assignment(member: &GroupMember) -> String {
 }
 
 fn print_state(group: &GroupDescription, verbose: bool) {
-    if !print_state_notice(group, 1) {
+    let row_count = 1;
+    if !print_state_notice(group, row_count) {
         return;
     }
 
     let broker = &group.coordinator;
     let coordinator = format!("{}:{}  ({})", broker.address.host, broker.address.port, broker.id);
     let group_width = group.id.len().max(15);
-    let width = coordinator.len().max(25);
+    let coordinator_width = coordinator.len().max(25);
     let line = |cells: [&str; 7]| {
         let [id, coordinator, assignor, state, epoch, target, members] = cells;
         let verbose_cells =
             if verbose { format!("{epoch:<15} {target:<25} ") } else { String::new() };
         format!(
-            "\n{id:<group_width$} {coordinator:<width$} {assignor:<20} {state:<20} {verbose_cells}{members}"
+            "\n{id:<group_width$} {coordinator:<coordinator_width$} {assignor:<20} {state:<20} {verbose_cells}{members}"
         )
     };
 

@@ -11,7 +11,7 @@ use super::{
     Partitions, RESET_SCENARIOS, distinct_selected_groups, print_group_error, runtime_exception,
 };
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::java::{partition_hash, sort_in_hash_map_order_by};
+use crate::java::{HASH_MAP_CAPACITY, partition_hash, sort_in_hash_map_order_by};
 use crate::java_time::{now, parse_datetime_ms, parse_duration_ms};
 use crate::joptsimple::Options;
 use crate::output::{print_error, print_line};
@@ -278,7 +278,7 @@ pub(in crate::tools) fn sort_in_hash_order<T>(
     items: &mut [T],
     key: impl Fn(&T) -> &(String, PartitionIndex),
 ) {
-    sort_in_hash_map_order_by(items, 16, |item| {
+    sort_in_hash_map_order_by(items, HASH_MAP_CAPACITY, |item| {
         let (topic, index) = key(item);
         partition_hash(topic, *index)
     });

@@ -61,17 +61,16 @@ impl DumpOptions {
             "remote-log-metadata-decoder",
             "share-group-state-decoder",
         ];
-        let print_contents = options.has("print-data-log")
-            || options
-                .first_present(&decoders)
-                .or_else(|| options.first_present(&record_decoders))
-                .is_some();
+        let record_decoder = options.first_present(&record_decoders);
+        let has_decoder = record_decoder.is_some() || options.count(&decoders) > 0;
+        let print_contents = has_decoder || options.has("print-data-log");
 
-        let parser = match options.first_present(&record_decoders) {
+        let parser = match record_decoder {
             Some("offsets-decoder") => RecordParser::Coordinator(&GROUP_RECORDS),
             Some("transaction-log-decoder") => RecordParser::Coordinator(&TRANSACTION_RECORDS),
             Some("share-group-state-decoder") => RecordParser::Coordinator(&SHARE_RECORDS),
             Some("remote-log-metadata-decoder") => RecordParser::RemoteMetadata,
+            // The remaining option is `cluster-metadata-decoder`.
             Some(_) => RecordParser::Metadata,
             None => {
                 let decoder = |name| {
@@ -88,6 +87,7 @@ impl DumpOptions {
             print_records: print_contents || options.has("deep-iteration"),
             print_contents,
             print_metadata: !options.has("skip-record-metadata"),
+            // `i32::MAX` and negative values mean no limit.
             max_bytes: max.filter(|max| *max != i32::MAX).and_then(|max| usize::try_from(max).ok()),
             parser,
         })
@@ -232,12 +232,13 @@ impl BatchPrinter<'_> {
         result
     }
 
+    /// Appends a line for each record to `text`, and notes gaps between offsets.
     fn append_records(&mut self, batch: &Batch, text: &mut String) -> ToolResult<()> {
         let unreadable = |error: ottla_record::BatchError| {
             uncaught_exception("org.apache.kafka.common.KafkaException", &error.to_string())
         };
 
-        let control = batch.header().attributes.is_control();
+        let is_control = batch.header().attributes.is_control();
         for record in batch.records(&DecompressLimits::default()).map_err(unreadable)? {
             let record = record.map_err(unreadable)?;
             let offset = i64::try_from(record.offset.0).unwrap_or(i64::MAX);
@@ -248,12 +249,12 @@ impl BatchPrinter<'_> {
 
             if self.options.print_metadata {
                 append_record_line(batch, &record, text);
-                if control {
+                if is_control {
                     text.push_str(&format_control_record(&record));
                 }
             }
 
-            if self.options.print_contents && !control {
+            if self.options.print_contents && !is_control {
                 let mut prefix = if self.options.print_metadata { " " } else { "| " };
                 let (key, value) = self.options.parser.parse(&record)?;
                 for (name, part) in [("key", key), ("payload", value)] {

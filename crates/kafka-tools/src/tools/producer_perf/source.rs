@@ -11,9 +11,15 @@ use crate::output::print_line;
 pub(super) struct RecordSource {
     random: Rng,
     values: ValueSource,
-    /// The number of distinct keys, and whether they are picked at random.
-    keys: Option<(u64, bool)>,
+    keys: Option<KeyDistribution>,
     key: String,
+}
+
+/// How keys are picked from `0..count`.
+#[derive(Clone, Copy)]
+enum KeyDistribution {
+    RoundRobin { count: u64 },
+    Random { count: u64 },
 }
 
 enum ValueSource {
@@ -33,15 +39,15 @@ const POOL_BYTES: usize = 4 << 20;
 
 impl RecordSource {
     pub(super) fn new(args: &ParsedArgs) -> ToolResult<Self> {
-        let mut random = Rng::with_seed(
-            parse_argument::<i64>(args, "random-seed", "Long")?.unwrap_or_default().cast_unsigned(),
-        );
+        let seed = parse_argument::<i64>(args, "random-seed", "Long")?.unwrap_or_default();
+        let mut random = Rng::with_seed(seed.cast_unsigned());
 
         let distribution = args.value("key-distribution").unwrap_or("none").to_lowercase();
         let keys = match (distribution.as_str(), parse_positive_argument(args, "record-key-range")?)
         {
             ("none", None) => None,
-            ("range" | "random", Some(count)) => Some((count, distribution == "random")),
+            ("range", Some(count)) => Some(KeyDistribution::RoundRobin { count }),
+            ("random", Some(count)) => Some(KeyDistribution::Random { count }),
             _ => {
                 return Err(usage_error(
                     "--key-distribution must be range or random with --record-key-range, and none without it.",
@@ -49,31 +55,31 @@ impl RecordSource {
             }
         };
 
-        let values = match (
-            parse_positive_argument(args, "record-size")?.and_then(|it| usize::try_from(it).ok()),
-            args.value("payload-file"),
-        ) {
-            (Some(bytes), _) => {
-                let mut pool = vec![0; POOL_BYTES + bytes];
-                random.fill(&mut pool);
-                pool.iter_mut().for_each(|byte| *byte = b'A' + *byte % 26);
-                ValueSource::Letters { pool, bytes, at: 0 }
-            }
-            (_, Some(path)) => ValueSource::Lines(read_payloads(
-                path,
-                args.value("payload-delimiter").unwrap_or("\n"),
-            )?),
-            _ => ValueSource::Numbers(String::new()),
+        let record_size = parse_positive_argument(args, "record-size")?;
+        let values = if let Some(bytes) = record_size.and_then(|size| usize::try_from(size).ok()) {
+            let mut pool = vec![0; POOL_BYTES + bytes];
+            random.fill(&mut pool);
+            pool.iter_mut().for_each(|byte| *byte = b'A' + *byte % 26);
+            ValueSource::Letters { pool, bytes, at: 0 }
+        } else if let Some(path) = args.value("payload-file") {
+            let delimiter = args.value("payload-delimiter").unwrap_or("\n");
+            ValueSource::Lines(read_payloads(path, delimiter)?)
+        } else {
+            ValueSource::Numbers(String::new())
         };
 
         Ok(Self { random, values, keys, key: String::new() })
     }
 
     pub(super) fn next(&mut self, number: u64) -> (Option<&[u8]>, &[u8]) {
-        if let Some((count, is_random)) = self.keys {
-            self.key =
-                if is_random { self.random.u64(..count) } else { number % count }.to_string();
+        match self.keys {
+            Some(KeyDistribution::RoundRobin { count }) => self.key = (number % count).to_string(),
+            Some(KeyDistribution::Random { count }) => {
+                self.key = self.random.u64(..count).to_string()
+            }
+            None => {}
         }
+
         let value = match &mut self.values {
             ValueSource::Letters { pool, bytes, at } => {
                 *at = (*at + *bytes) % POOL_BYTES;

@@ -98,16 +98,18 @@ impl ReassignmentPlan {
             let exit = command_failed(format!(
                 "Partition reassignment contains duplicate topic partitions: {list}"
             ));
+            // Point at the first entry that repeats an earlier one.
             let mut seen = BTreeSet::new();
             return Err(self.locate(exit, |name, _| !seen.insert(name.clone())));
         }
 
-        let repeated = |(topic_partition, replicas): &(TopicPartition, Vec<i32>)| {
+        let mut repeated = Vec::new();
+        for (topic_partition, replicas) in &self.partitions {
             let list = super::comma_separated(duplicates(replicas.iter()));
-            (!list.is_empty())
-                .then(|| format!("{topic_partition} contains multiple entries for {list}"))
-        };
-        let repeated: Vec<String> = self.partitions.iter().filter_map(repeated).collect();
+            if !list.is_empty() {
+                repeated.push(format!("{topic_partition} contains multiple entries for {list}"));
+            }
+        }
         if repeated.is_empty() {
             return Ok(());
         }

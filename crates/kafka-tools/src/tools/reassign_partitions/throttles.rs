@@ -8,7 +8,7 @@ use ottla_client::{Admin, Reassignment, TopicPartition};
 use super::join_ids;
 use super::plan::ReassignmentPlan;
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::java::{sort_in_hash_map_order, sort_in_hash_map_order_by};
+use crate::java::{HASH_MAP_CAPACITY, sort_in_hash_map_order, sort_in_hash_map_order_by};
 use crate::output::print_line;
 
 /// Throttles inter-broker replication to `rate` bytes per second.
@@ -48,7 +48,7 @@ pub(super) async fn clear(admin: &Admin, plan: &ReassignmentPlan) -> ToolResult<
     let plan_brokers = plan.partitions.iter().flat_map(|(_, replicas)| replicas).copied();
     let brokers: BTreeSet<i32> = live.chain(plan_brokers).collect();
     let mut brokers: Vec<i32> = brokers.into_iter().collect();
-    sort_in_hash_map_order_by(&mut brokers, 16, |id| id.cast_unsigned());
+    sort_in_hash_map_order_by(&mut brokers, HASH_MAP_CAPACITY, |id| id.cast_unsigned());
 
     let plural = |count: usize| if count == 1 { "" } else { "s" };
     let list = join_ids(brokers.iter().copied());
@@ -61,7 +61,7 @@ pub(super) async fn clear(admin: &Admin, plan: &ReassignmentPlan) -> ToolResult<
         .map_err(EarlyExit::execution_exception)?;
 
     let mut topics: Vec<&str> = plan.topics().into_iter().collect();
-    sort_in_hash_map_order(&mut topics, 16, |topic| topic);
+    sort_in_hash_map_order(&mut topics, HASH_MAP_CAPACITY, |topic| topic);
     let list = topics.join(",");
     print_line(&format!("Clearing topic-level throttles on topic{} {list}", plural(topics.len())));
     throttle::clear_topic_throttles(admin, topics).await.map_err(EarlyExit::execution_exception)

@@ -3,6 +3,7 @@
 //! Files are only read, without taking the directory lock, so this also works while a node is running.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -11,7 +12,7 @@ use ottla_config::BrokerConfig;
 use ottla_types::Uuid;
 
 use crate::early_exit::{EarlyExit, ToolResult};
-use crate::java::sort_in_hash_map_order;
+use crate::java::{HASH_MAP_CAPACITY, sort_in_hash_map_order};
 use crate::output::print_line;
 
 /// The node's log and metadata directories, sorted.
@@ -33,6 +34,7 @@ pub(super) struct MetaProperties {
 impl MetaProperties {
     fn parse(text: &str) -> Result<Self, String> {
         let entries = ottla_config::properties::parse(text).map_err(|error| error.to_string())?;
+        // If a key is repeated, its last value wins.
         let get = |key: &str| {
             entries.iter().rev().find(|entry| entry.key == key).map(|entry| entry.value.clone())
         };
@@ -106,18 +108,29 @@ pub(super) fn print_info(directories: &[String]) -> ToolResult<()> {
         }
 
         found.push(directory.as_str());
-        match (MetaProperties::load(directory), &first) {
-            (Err(reason), _) => problems
-                .push(format!("Error loading {}: {reason}", meta_properties_path(directory))),
-            (Ok(None), _) => problems.push(format!("{directory} is not formatted.")),
-            (Ok(Some(meta)), None) => first = Some(meta),
-            (Ok(Some(meta)), Some(first)) if meta.cluster_id != first.cluster_id => {
+        let meta = match MetaProperties::load(directory) {
+            Ok(Some(meta)) => meta,
+            Ok(None) => {
+                problems.push(format!("{directory} is not formatted."));
+                continue;
+            }
+            Err(reason) => {
+                problems
+                    .push(format!("Error loading {}: {reason}", meta_properties_path(directory)));
+                continue;
+            }
+        };
+
+        // The first formatted directory is the reference for the others.
+        match &first {
+            None => first = Some(meta),
+            Some(first) if meta.cluster_id != first.cluster_id => {
                 problems.push("Mismatched cluster IDs between storage directories.".to_owned());
             }
-            (Ok(Some(meta)), Some(first)) if meta.node_id != first.node_id => {
+            Some(first) if meta.node_id != first.node_id => {
                 problems.push("Mismatched node IDs between storage directories.".to_owned());
             }
-            (Ok(Some(_)), Some(_)) => {}
+            Some(_) => {}
         }
     }
 
@@ -129,28 +142,29 @@ pub(super) fn print_info(directories: &[String]) -> ToolResult<()> {
         );
     }
 
-    let print_section = |title: &str, lines: &[&str]| {
-        if !lines.is_empty() {
-            print_line(title);
-            lines.iter().for_each(|line| print_line(&format!("  {line}")));
-            print_line("");
-        }
-    };
-    let is_single = found.len() == 1;
-    print_section(
-        if is_single { "Found log directory:" } else { "Found log directories:" },
-        &found,
-    );
+    print_section("Found log directory:", "Found log directories:", &found);
     if let Some(meta) = first {
         print_line(&format!("Found metadata: {}\n", meta.to_java_string()));
     }
-    let lines: Vec<&str> = problems.iter().map(String::as_str).collect();
-    print_section(if lines.len() == 1 { "Found problem:" } else { "Found problems:" }, &lines);
+    print_section("Found problem:", "Found problems:", &problems);
 
     if problems.is_empty() {
         return Ok(());
     }
     Err(EarlyExit::Exit { out: String::new(), err: String::new(), code: 1 })
+}
+
+fn print_section(singular_title: &str, plural_title: &str, lines: &[impl Display]) {
+    match lines {
+        [] => return,
+        [_] => print_line(singular_title),
+        _ => print_line(plural_title),
+    }
+
+    for line in lines {
+        print_line(&format!("  {line}"));
+    }
+    print_line("");
 }
 
 #[derive(Clone, Debug)]
@@ -178,9 +192,9 @@ impl DirectoryScan {
                 Err(_) => found.unreadable.push(path),
             }
         }
-        sort_in_hash_map_order(&mut found.formatted, 16, |it| &it.path);
-        sort_in_hash_map_order(&mut found.empty, 16, |path| path);
-        sort_in_hash_map_order(&mut found.unreadable, 16, |path| path);
+        sort_in_hash_map_order(&mut found.formatted, HASH_MAP_CAPACITY, |it| &it.path);
+        sort_in_hash_map_order(&mut found.empty, HASH_MAP_CAPACITY, |path| path);
+        sort_in_hash_map_order(&mut found.unreadable, HASH_MAP_CAPACITY, |path| path);
         found
     }
 

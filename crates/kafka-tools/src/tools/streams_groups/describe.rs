@@ -124,7 +124,7 @@ fn format_task_assignment(prefix: &str, all: &StreamsTasks) -> String {
 }
 
 async fn print_offsets(admin: &Admin, group: &GroupDescription, verbose: bool) -> ToolResult<()> {
-    let topics = group.members.iter().flat_map(|it| &it.assigned);
+    let topics = group.members.iter().flat_map(|member| &member.assigned);
     let mut partitions: Partitions = topics
         .flat_map(|(topic, indexes)| indexes.iter().map(|index| (topic.clone(), *index)))
         .collect();
@@ -134,10 +134,12 @@ async fn print_offsets(admin: &Admin, group: &GroupDescription, verbose: bool) -
     let end_offsets = lookup_offsets(admin, &partitions, OffsetSpec::Latest).await?;
     let committed = admin.group_offsets(&group.id).await.map_err(runtime_exception)?;
 
-    let widths = [column_width([&group.id]), column_width(partitions.iter().map(|it| &it.0)), 10];
+    let widths =
+        [column_width([&group.id]), column_width(partitions.iter().map(|(topic, _)| topic)), 10];
     let row = |first: [&str; 3], offset_cells: [&str; 4]| {
+        let [.., lag] = offset_cells;
         let offset_cells =
-            if verbose { format_row(&[15; 4], &offset_cells) } else { offset_cells[3].to_owned() };
+            if verbose { format_row(&[15; 4], &offset_cells) } else { lag.to_owned() };
         print_line(&format!("{} {offset_cells}", format_row(&widths, &first)));
     };
     row(
@@ -145,15 +147,16 @@ async fn print_offsets(admin: &Admin, group: &GroupDescription, verbose: bool) -
         ["CURRENT-OFFSET", "LEADER-EPOCH", "LOG-END-OFFSET", "OFFSET-LAG"],
     );
 
-    for key in &partitions {
+    for key @ (topic, index) in &partitions {
         let commit = committed.get(key);
         let end = end_offsets.get(key).copied();
-        let from = commit.map(|it| it.offset).or_else(|| start_offsets.get(key).copied());
+        // Without a committed offset, the lag counts from the log start offset.
+        let from = commit.map(|commit| commit.offset).or_else(|| start_offsets.get(key).copied());
         let lag = end.map(Offset::to_wire).zip(from).map(|(end, from)| end - from.to_wire());
-        let offset = format_or_dash(commit.map(|it| it.offset));
-        let epoch = format_or_dash(commit.and_then(|it| it.leader_epoch));
+        let offset = format_or_dash(commit.map(|commit| commit.offset));
+        let epoch = format_or_dash(commit.and_then(|commit| commit.leader_epoch));
         row(
-            [&group.id, &key.0, &key.1.to_string()],
+            [&group.id, topic, &index.to_string()],
             [&offset, &epoch, &format_or_dash(end), &format_or_dash(lag)],
         );
     }
