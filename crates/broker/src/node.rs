@@ -464,8 +464,6 @@ impl Node {
         Box::pin(self.stop_components(timeout))
     }
 
-    /// Returns whether all logs were closed cleanly.
-    ///
     /// An `async move` block would not capture the fields that it does not use, and so stop the control plane too early.
     async fn stop_components(self, timeout: Duration) -> bool {
         let NodeComponents { node, controllers, quorum, replicas, coordinators, .. } =

@@ -13,7 +13,7 @@ use crate::errors::{parse_key, to_failure};
 
 const PAGE_KEYS_MAX: usize = 1000;
 
-/// Calls `found` with each key below `prefix`.
+/// Calls `found` with each valid key below `prefix`.
 ///
 /// A key that `object_store` cannot represent fails its whole page. The pages then shrink until that key is alone on
 /// one, the listing continues after it, and the pages grow again.

@@ -480,6 +480,8 @@ impl<S: Storage> FetcherTask<S> {
         self.append(partition, sent, fetched, &[])
     }
 
+    /// Appends the response to a fetch from position `sent`. `gap_epochs` are the leader epochs that start in the gaps
+    /// between its batches.
     fn append(
         &mut self,
         partition: &Arc<Partition<S>>,

@@ -49,7 +49,7 @@ impl Crl {
         let sections =
             pem::parse_sections(&text, "X509 CRL").map_err(|error| error.with_location(place))?;
         if sections.is_empty() {
-            // It is not PEM after all, so let the DER parser report the error.
+            // It has no PEM CRL section, so let the DER parser report the error.
             return Ok(vec![Self::parse_der(bytes, place)?]);
         }
         sections.iter().map(|section| Self::parse_der(&section.bytes, place)).collect()

@@ -325,8 +325,8 @@ fn check_compatible(settings: &TlsSettings, old: &Stores, new: &Stores) -> Resul
     }
 }
 
-/// Checks that each certificate of a reloaded key store keeps its distinguished name and all its subject alternative
-/// names, unless the settings allow them to change.
+/// Checks that each leaf certificate of a reloaded key store keeps its distinguished name and all its subject
+/// alternative names, unless the settings allow them to change.
 fn check_same_identity(
     settings: &TlsSettings,
     old: &Identity,

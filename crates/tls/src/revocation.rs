@@ -72,7 +72,8 @@ impl RevocationChecker {
         if is_listed { Err(revoked_error(certificate)) } else { Ok(()) }
     }
 
-    /// Accepts a certificate only if some valid CRL covers it, and no CRL that its issuer signed lists it.
+    /// Accepts a certificate only if some valid CRL covers it, and none of the CRLs consulted lists it. Distribution
+    /// points are consulted only up to the first that covers it.
     fn check(
         &self,
         certificate: &X509,

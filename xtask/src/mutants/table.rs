@@ -143,8 +143,8 @@ pub(crate) const MUTANTS: [Mutant; 29] = [
     Mutant {
         name: "retention passes the high watermark",
         file: "partition/retention.rs",
-        find: "if upper > high_watermark || (next_base",
-        replace: "if (next_base",
+        find: "if segment_end > high_watermark || is_empty_active",
+        replace: "if is_empty_active",
         test: "log",
     },
     Mutant {
@@ -213,8 +213,8 @@ pub(crate) const MUTANTS: [Mutant; 29] = [
     Mutant {
         name: "replay ignores the invalidations in a version-1 journal",
         file: "journal/replay.rs",
-        find: "is_none_or(|void| *void < at)",
-        replace: "is_none_or(|void| *void != at)",
+        find: "is_some_and(|void_at| at <= *void_at)",
+        replace: "is_some_and(|void_at| at == *void_at)",
         test: "journal",
     },
 ];

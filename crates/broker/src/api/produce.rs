@@ -276,7 +276,8 @@ impl ProduceState {
                 replicas.stats.record_produce(partition.topic(), &appended, size);
                 set_offsets(&mut entry, &appended);
 
-                // If this broker may have been fenced without knowing it, acks=1 waits for the commit too.
+                // If the controller may have taken this broker for crashed before its session has expired, acks=1 waits
+                // for the commit too.
                 let must_commit =
                     self.acks == Some(Acks::All) || replicas.node.may_be_fenced_early();
                 let is_committed = || {

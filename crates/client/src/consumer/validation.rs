@@ -184,7 +184,8 @@ impl Consumer {
     }
 
     /// Validates a position against `end`, where its last epoch ends in the leader's log. A position after that offset
-    /// moves back to it. If the leader reports no such offset, the position is reset.
+    /// moves back to it. If the leader reports no such offset, the position is reset. Without a reset policy, both are
+    /// errors.
     fn apply_epoch_end(
         &mut self,
         key: &PartitionKey,

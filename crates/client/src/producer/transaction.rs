@@ -124,6 +124,7 @@ impl Producer {
             }
 
             // If this call fails or is cancelled, the phase stays `Ending`, which allows only the same call again.
+            // The exception is a commit that must be followed by an abort.
             self.transaction.phase = TransactionPhase::Ending { is_commit };
             let identity = match shared.end_transaction(is_commit, failure.is_some()).await {
                 Ok(identity) => identity,

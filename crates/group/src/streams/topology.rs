@@ -272,7 +272,8 @@ fn repartition_topic_partition_counts(
     let fixed = repartition_sources().filter(|it| it.partitions != 0);
     let mut counts: PartitionCounts = fixed.map(|it| (it.name.clone(), it.partitions)).collect();
 
-    // A sink gets the largest count among its writer's inputs, which may be sinks too. Repeat until nothing changes.
+    // A sink without a count gets the largest count known so far among its writer's inputs. A writer with no known
+    // input is retried in the next pass.
     let mut unresolved =
         Vec::from_iter(subtopologies.iter().filter(|it| !it.repartition_sink_topics.is_empty()));
     while !unresolved.is_empty() {

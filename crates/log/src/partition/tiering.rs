@@ -257,7 +257,7 @@ impl<S: Storage> PartitionLog<S> {
             return Ok(Some(ExpiryReason::BeforeStart));
         }
 
-        // Without copies, a deletion loses the records, so the topic's own retention applies.
+        // With copying disabled, a deletion may lose the records, so the topic's own retention applies.
         let (age_max, bytes_max) = if !local.is_copy_disabled {
             (local.age, local.bytes)
         } else if self.config.delete {

@@ -259,7 +259,8 @@ impl ControllerOperation<'_> {
         self.run_unclean_recovery();
         self.enforce_maintenance(node);
 
-        // The other brokers must apply all records of this heartbeat before the broker may stop, so this comes last.
+        // The broker may stop once the others have applied all records of the heartbeat that begins its shutdown, so
+        // this comes last.
         let in_controlled_shutdown = next == BrokerState::ControlledShutdown;
         if in_controlled_shutdown {
             let end = self.base_offset.plus(self.records.len() as u64);

@@ -131,7 +131,8 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// Finds a partition's state on disk. Returns `None` if the partition is offline and must remain so.
+    /// Finds a partition's state on disk. Returns `None` if the partition is offline and must remain so, and then reports
+    /// a corrupt or unreachable replica as lost. If an offline partition may open, `request` is marked as a retry.
     pub(super) fn find_openable_log(&self, request: &mut OpenRequest<'_>) -> Option<LogOnDisk<S>> {
         let mut offline_partitions = self.offline.lock();
         let Some(offline) = offline_partitions.get_mut(&request.id) else {
@@ -139,7 +140,8 @@ impl<S: Storage> LogDirectories<S> {
             return Some(self.find_log(request));
         };
 
-        // Retrying a repair that failed, for example on a full disk, needs a new confirmation from the leader too.
+        // Opening a corrupt log repairs it by truncation, which uses up a confirmation that the leader has the records.
+        // `accept_damage` marks an earlier repair that failed, for example on a full disk; its retry needs a new one.
         let would_truncate = matches!(offline.reason, OfflineReason::Corrupt)
             || offline.found.as_ref().is_some_and(|found| found.info.accept_damage);
         let take_confirmation =

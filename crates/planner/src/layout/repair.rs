@@ -62,7 +62,8 @@ impl Layout {
     fn remove_surplus(&mut self, item: usize, rule: &Requirement<'_>) {
         let slots = self.items[item].slots.clone();
         while self.locations(item).count() > rule.factor {
-            // Remove an undesirable replica first, then a follower, one in a crowded rack, and one in a full bin.
+            // Remove an undesirable replica first, then a follower, one in a crowded rack, and one in the bin
+            // with the most replicas.
             let priority = |slot: &usize| {
                 let index = self.slots[*slot].location?.bin();
                 let bin = &self.bins[index];

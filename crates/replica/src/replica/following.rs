@@ -95,8 +95,7 @@ impl<S: Storage> Replica<S> {
         if !records.is_empty() {
             match self.log.append_as_follower(records, sent.leader_epoch, now) {
                 Ok(_) => {}
-                // The first batch overlaps this log, and begins below its start (the log is empty) or below the
-                // leader's.
+                // A batch overlaps this log, and begins below its start (the log is empty) or below the leader's.
                 Err(AppendError::UnexpectedOffset { first, end })
                     if first < end && (end == old_start || Some(first) < leader_start) =>
                 {

@@ -218,7 +218,8 @@ async fn fetch(context: &Context, link: &mut BrokerLink, leader: NodeId) -> Resu
     let sent = context.node.clock.now();
     let response = send_downgraded(&connection, &request).await?;
 
-    // Apply the other partitions' records even if one has failed, and return the last error.
+    // Apply the other partitions' records even if one has failed, and return the last error. Only a failed restart at
+    // the log start ends the loop.
     let mut result = check_code(response.error_code);
     for data in response.responses.iter().flat_map(|topic| &topic.partitions) {
         let index = PartitionIndex::from_wire(data.partition_index).unwrap_or_default();

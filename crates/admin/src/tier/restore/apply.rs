@@ -366,7 +366,7 @@ async fn make_writable<'a>(
     Ok(())
 }
 
-/// Waits until no broker describes a source for `topic`, for at most the API timeout in total.
+/// Polls each reachable broker until it describes no source for `topic`. Stops, without an error, after the API timeout.
 async fn wait_until_writable(admin: &Admin, topic: &str) -> Result<(), Failure> {
     let configuration_keys = Some(vec![Str::from(TopicTieringConfig::SOURCE)]);
     let resource = DescribeConfigsResource {
