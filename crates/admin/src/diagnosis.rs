@@ -5,6 +5,7 @@
 
 mod advisories;
 mod brokers;
+mod capped_min_isr;
 mod finding;
 mod health;
 mod internal_topics;
@@ -22,8 +23,8 @@ use std::collections::BTreeSet;
 
 use ottla_types::NodeId;
 
-pub use advisories::CAPPED_MIN_ISR_ADVICE;
-pub(crate) use advisories::find_capped_min_isr;
+pub use capped_min_isr::CAPPED_MIN_ISR_ADVICE;
+pub(crate) use capped_min_isr::find_capped_min_isr;
 use finding::Problem;
 pub(crate) use finding::check;
 pub use finding::{Finding, Gap, GapKind, Severity, Unchecked};
@@ -69,7 +70,7 @@ pub(crate) fn diagnose(observed: &Observations) -> Diagnosis {
     quorum::check_followers(observed, &mut causes);
 
     let unchecked = [
-        (check::PARTITIONS, partitions::gap(observed)),
+        (check::PARTITIONS, partitions::min_isr_gap(&observed.min_isr)),
         (check::INTERNAL_TOPICS, internal_topics::gap(observed)),
         (check::QUORUM, quorum::gap(observed)),
         (check::REASSIGNMENTS, observed.reassignments.as_ref().err().cloned()),

@@ -4,12 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use ottla_cli_support::pluralize;
-use ottla_client::{Admin, ConfigResource, QuorumDescription, ResourceType, TopicMetadata};
+use ottla_client::{Admin, ConfigResource, QuorumDescription, ResourceType};
 use ottla_planner::{Broker, Cluster, Goal, Liveness, Plan};
 use ottla_types::NodeId;
 
-use super::observations::Observed;
-use super::observe::fetch_min_isr;
+use super::capped_min_isr::find_capped_min_isr;
 use super::{Finding, Gap, Observations, Problem, Severity, Unchecked, check, mixed};
 use crate::reassignment::snapshot;
 
@@ -19,19 +18,14 @@ const CHANGE_DIVISOR: u64 = 5;
 const COUNT_CHANGE_MIN: u64 = 2;
 const BYTES_CHANGE_MIN: u64 = 16 << 20;
 
-/// What follows from a `min.insync.replicas` above the replication factor.
-pub const CAPPED_MIN_ISR_ADVICE: &str = "The replication factor is the effective minimum, so acks=all writes fewer \
-    copies than configured. Add replicas with `ottla partition move TOPIC --replication-factor N`, or lower \
-    min.insync.replicas.";
-
-/// Returns the advisories, and the reason if some could not be checked.
+/// Returns the advisories, and the checks that could not be made.
 pub(super) async fn fetch_advisories(
     admin: &Admin,
     observed: &Observations,
     is_healthy: bool,
-) -> (Vec<Finding>, Option<Unchecked>) {
+) -> (Vec<Finding>, Vec<Unchecked>) {
     // Without a controller, the requests below would only delay the report.
-    let Some(quorum) = observed.quorum() else { return (Vec::new(), None) };
+    let Some(quorum) = observed.quorum() else { return (Vec::new(), Vec::new()) };
 
     let runs_ottla = observed.runs_ottla();
     let mixed = mixed::check_brokers(&runs_ottla);
@@ -41,13 +35,17 @@ pub(super) async fn fetch_advisories(
     let mut found = Vec::from_iter(check_voters(quorum));
     found.extend(mixed);
     found.extend(check_strays(admin, &runs_ottla).await);
-    found.extend(find_capped_min_isr(admin, observed).await);
+
+    let (capped, unchecked) = find_capped_min_isr(admin, observed).await;
+    found.extend(capped);
+    let mut unchecked = Vec::from_iter(unchecked);
 
     let mut cluster = match snapshot::fetch_assignments(admin).await {
         Ok(cluster) => cluster,
         Err(error) => {
             let gap = Gap::from_error(&error, "Describe on the cluster");
-            return (found, Some(Unchecked { check: "broker modes and balance", gap }));
+            unchecked.push(Unchecked { check: "broker modes and balance", gap });
+            return (found, unchecked);
         }
     };
     if checks_balance {
@@ -56,7 +54,7 @@ pub(super) async fn fetch_advisories(
 
     let has_balancer = snapshot::balancer_config(&observed.defaults).is_enabled;
     found.extend(check_brokers(&cluster, checks_balance, has_balancer));
-    (found, None)
+    (found, unchecked)
 }
 
 fn check_voters(quorum: &QuorumDescription) -> Option<Finding> {
@@ -67,44 +65,6 @@ fn check_voters(quorum: &QuorumDescription) -> Option<Finding> {
     let detail = "the metadata quorum has a single voter";
     let problem = Problem { check: check::QUORUM, name: "single_voter" };
     Some(Finding::new(problem, Severity::Warning, detail, advice).affecting([voter.id]))
-}
-
-/// Finds the topics whose `min.insync.replicas` exceeds their replication factor.
-pub(crate) async fn find_capped_min_isr(admin: &Admin, observed: &Observations) -> Option<Finding> {
-    // Each denied topic would be a line in the audit log, and such a user is likely to be denied on many.
-    if observed.brokers.iter().all(|it| it.configs.is_err()) {
-        return None;
-    }
-
-    let topics = Vec::from_iter(observed.metadata.topics.iter().filter(|it| !it.internal));
-    let names = Vec::from_iter(topics.iter().map(|it| it.name.as_str()));
-    check_min_isr(&topics, &fetch_min_isr(admin, &names).await)
-}
-
-/// Brokers cap `min.insync.replicas` at the replication factor, so such a topic accepts writes with fewer copies than
-/// its config asks for.
-fn check_min_isr(
-    topics: &[&TopicMetadata],
-    min_isr: &BTreeMap<String, Observed<usize>>,
-) -> Option<Finding> {
-    let is_capped = |topic: &TopicMetadata| {
-        let Some(Ok(min)) = min_isr.get(&topic.name) else { return false };
-        topic.partitions.iter().any(|it| it.replicas.len() < *min)
-    };
-    let capped = topics.iter().filter(|topic| is_capped(topic));
-    let capped = BTreeSet::from_iter(capped.map(|topic| &topic.name));
-    if capped.is_empty() {
-        return None;
-    }
-
-    let count = pluralize(capped.len(), "topic");
-    let finding = Finding::new(
-        Problem { check: check::PARTITIONS, name: "min_isr_above_replication_factor" },
-        Severity::Warning,
-        format!("{count} with min.insync.replicas above the replication factor"),
-        CAPPED_MIN_ISR_ADVICE,
-    );
-    Some(finding.affecting(capped))
 }
 
 /// Asks the brokers that run Ottla. One that does not respond in time is left out.

@@ -237,41 +237,43 @@ fn check_address(BrokerObservation { node, contact, .. }: &BrokerObservation) ->
 
 /// Finds the brokers that the metadata lists as live, but that do not respond.
 fn check_unreachable(observed: &Observations, causes: &mut Causes) {
-    let mut ids = BTreeSet::new();
-    let mut attempts = Vec::new();
-
-    for broker in observed.brokers.iter().filter(|it| !it.node.fenced) {
-        let reason = match &broker.contact {
-            Contact::Refused => "connection refused",
-            Contact::Silent => "timed out",
-            Contact::Closes => "connection closed",
-            Contact::Failed(error) => error,
-            Contact::Responds
-            | Contact::Wildcard
-            | Contact::OtherCluster(_)
-            | Contact::OtherBroker => continue,
-        };
-
-        ids.insert(broker.node.id);
-        attempts.push(format!("{}: {reason}", broker.node.address));
-    }
-    if ids.is_empty() {
-        return;
-    }
-    let attempts = abbreviate_list(&attempts);
-
-    let are_running = ids.is_subset(&observed.still_fetching);
     // Without a serving broker, the bootstrap broker is among them, and it has just responded at another address.
     let includes_bootstrap = !observed.brokers.iter().any(BrokerObservation::is_serving);
 
-    if are_running || includes_bootstrap {
-        // A wrong address explains no fault within the cluster, so it affects no broker.
-        let finding = wrong_address_finding(observed, &ids, &attempts);
-        causes.add_cause(finding.naming(&ids), BTreeSet::new());
-    } else {
+    let live = observed.brokers.iter().filter(|it| !it.node.fenced);
+    let attempts = live.filter_map(|it| Some((it.node.id, describe_failed_attempt(it)?)));
+    let (running, unknown): (BTreeMap<_, _>, BTreeMap<_, _>) =
+        attempts.partition(|(id, _)| includes_bootstrap || observed.still_fetching.contains(id));
+
+    if !unknown.is_empty() {
+        let ids = BTreeSet::from_iter(unknown.keys().copied());
+        let attempts = abbreviate_list(&Vec::from_iter(unknown.into_values()));
         let finding = unreachable_finding(observed, &ids, &attempts);
         causes.add_cause(finding.naming(&ids), ids);
     }
+
+    if !running.is_empty() {
+        let ids = BTreeSet::from_iter(running.keys().copied());
+        let attempts = abbreviate_list(&Vec::from_iter(running.into_values()));
+        let finding = wrong_address_finding(observed, &ids, &attempts);
+
+        // A wrong address explains no fault within the cluster, so it affects no broker.
+        causes.add_cause(finding.naming(&ids), BTreeSet::new());
+    }
+}
+
+/// The address and the error, if no broker responded there.
+fn describe_failed_attempt(broker: &BrokerObservation) -> Option<String> {
+    let reason = match &broker.contact {
+        Contact::Refused => "connection refused",
+        Contact::Silent => "timed out",
+        Contact::Closes => "connection closed",
+        Contact::Failed(error) => error,
+        Contact::Responds | Contact::Wildcard | Contact::OtherCluster(_) | Contact::OtherBroker => {
+            return None;
+        }
+    };
+    Some(format!("{}: {reason}", broker.node.address))
 }
 
 fn wrong_address_finding(

@@ -18,6 +18,8 @@ pub(crate) mod check {
     pub(crate) const INTERNAL_TOPICS: &str = "internal topics";
     /// The brokers' disks.
     pub(crate) const LOG_DIRECTORIES: &str = "log directories";
+    /// Whether each topic has as many replicas as its `min.insync.replicas`.
+    pub(crate) const MIN_ISR: &str = "min ISR";
     /// Leaders and in-sync replicas.
     pub(crate) const PARTITIONS: &str = "partitions";
     /// The controllers, and the brokers that follow them.

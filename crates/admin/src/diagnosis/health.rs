@@ -50,8 +50,8 @@ pub async fn check_health(admin: &Admin) -> Result<Health, Failure> {
         findings.iter_mut().for_each(|it| it.severity = Severity::Warning);
     }
 
-    let (advisories, gap) = Box::pin(fetch_advisories(&admin, &observed, healthy)).await;
-    unchecked.extend(gap);
+    let (advisories, gaps) = Box::pin(fetch_advisories(&admin, &observed, healthy)).await;
+    unchecked.extend(gaps);
 
     let topics = &observed.metadata.topics;
     Ok(Health {

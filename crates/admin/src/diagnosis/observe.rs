@@ -121,17 +121,19 @@ pub(super) async fn fetch_min_isr(
     };
     let mut found = BTreeMap::new();
 
-    for names in names.chunks(TOPICS_PER_REQUEST) {
-        let resources = names.iter().map(resource).collect();
+    for (index, chunk) in names.chunks(TOPICS_PER_REQUEST).enumerate() {
+        let resources = chunk.iter().map(resource).collect();
         let request = DescribeConfigsRequest { resources, ..Default::default() };
         let response = async { admin.client().connect_to_any_broker().await?.send(&request).await };
 
         let results = match response.await {
             Ok(response) => response.results,
             Err(error) => {
+                // Each further request could take a timeout of its own.
                 let gap = Gap::from_error(&error, PERMISSION);
-                found.extend(names.iter().map(|name| ((*name).to_owned(), Err(gap.clone()))));
-                continue;
+                let remaining = names.iter().skip(index * TOPICS_PER_REQUEST);
+                found.extend(remaining.map(|name| ((*name).to_owned(), Err(gap.clone()))));
+                break;
             }
         };
 
@@ -157,8 +159,13 @@ async fn fetch_eligible_replicas(
     let mut found = BTreeMap::new();
 
     for name in names.into_iter().take(ELIGIBLE_TOPICS_MAX) {
-        // Older brokers cannot list eligible leader replicas.
-        let eligible = admin.eligible_leaders(name).await.unwrap_or_default();
+        let eligible = match admin.eligible_leaders(name).await {
+            Ok(eligible) => eligible,
+            // Each further request could take a timeout of its own.
+            Err(error) if error.is_connection_failure() => break,
+            // Older brokers cannot list eligible leader replicas.
+            Err(_) => continue,
+        };
         found.extend(
             eligible.into_iter().map(|(index, ids)| (TopicPartition::new(name, index), ids)),
         );

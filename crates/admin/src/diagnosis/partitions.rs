@@ -7,6 +7,7 @@ use ottla_client::{PartitionMetadata, Reassignment, TopicMetadata, TopicPartitio
 use ottla_types::NodeId;
 
 use super::finding::format_nodes;
+use super::observations::Observed;
 use super::{Causes, Finding, Gap, Observations, Problem, Severity, check};
 use crate::partitions::is_healthy;
 
@@ -30,10 +31,9 @@ pub(super) fn check(observed: &Observations, causes: &mut Causes) {
     check_stuck_reassignments(observed, causes);
 }
 
-/// Why it is not known for some topics whether they accept writes.
-pub(super) fn gap(observed: &Observations) -> Option<Gap> {
-    let mut unknown =
-        observed.min_isr.iter().filter_map(|(topic, it)| Some((topic, it.as_ref().err()?)));
+/// Why `min.insync.replicas` of some topics is unknown.
+pub(super) fn min_isr_gap(min_isr: &BTreeMap<String, Observed<usize>>) -> Option<Gap> {
+    let mut unknown = min_isr.iter().filter_map(|(topic, it)| Some((topic, it.as_ref().err()?)));
     let (topic, gap) = unknown.next()?;
 
     let others = match unknown.count() {
@@ -55,9 +55,9 @@ fn sorted_topics(observed: &Observations) -> Vec<&TopicMetadata> {
 /// controller fences the broker, and indefinitely if there is no controller.
 fn check_unreachable_leaders(observed: &Observations, causes: &mut Causes) {
     let unreachable = observed.brokers.iter().filter(|it| !it.node.fenced && !it.is_serving());
-    let down = Vec::from_iter(
-        unreachable.map(|broker| broker.node.id).filter(|id| causes.find(&[*id]).is_some()),
-    );
+    let may_be_down =
+        |id: &NodeId| !observed.still_fetching.contains(id) && causes.find(&[*id]).is_some();
+    let down = Vec::from_iter(unreachable.map(|broker| broker.node.id).filter(may_be_down));
 
     let mut led = Vec::new();
     for topic in sorted_topics(observed) {
@@ -75,7 +75,8 @@ fn check_unreachable_leaders(observed: &Observations, causes: &mut Causes) {
         Problem { check: check::PARTITIONS, name: "unreachable_leaders" },
         Severity::Failed,
         format!("{} whose leader does not respond", pluralize(led.len(), "partition")),
-        "They cannot be read or written until that broker is back, or the active controller has elected another leader.",
+        "They cannot be read or written from this machine until that broker is reachable, or the active controller has \
+         elected another leader.",
     );
     causes.add(causes.find(&down), finding.affecting(led));
 }

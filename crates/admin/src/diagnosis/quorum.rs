@@ -33,9 +33,9 @@ pub(super) fn check_leader(observed: &Observations, causes: &mut Causes) {
     let QuorumState::Leaderless(reason) = &observed.quorum else { return };
 
     let mut advice = "Start controllers until a majority are running and can reach each other. Until then, topics \
-        cannot be created, leaders cannot be elected, and brokers report their last known state. Partitions whose \
-        leader is running still serve consumers. Writes with acks=all stall if an in-sync replica is down, because the \
-        ISR cannot shrink, and a new idempotent producer may wait for a producer id."
+        cannot be created, leaders cannot be elected, and brokers report their last known state. The ISR cannot \
+        shrink, so on a partition with an in-sync replica down, writes with acks=all stall and consumers see no new \
+        records. A new idempotent producer may wait for a producer id."
         .to_owned();
     if mixed::check_brokers(&observed.runs_ottla()).is_some() {
         advice = format!("{} {advice}", mixed::LEADERLESS_ADVICE);

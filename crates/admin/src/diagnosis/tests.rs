@@ -266,7 +266,7 @@ fn partitions_of_an_unfenced_leader_are_named_unless_only_its_address_is_wrong()
         "- 1 partition whose leader does not respond: led-by-2-0",
     ];
     check(3, lost_quorum, &expected);
-    assert!(advice(lost_quorum, "no_controller").contains("Writes with acks=all stall"));
+    assert!(advice(lost_quorum, "no_controller").contains("consumers see no new records"));
 
     let wrong_address = |it: &mut Observations| {
         it.add_topic("led-by-2", &[2, 3, 1], &[2, 3, 1]);
@@ -276,6 +276,15 @@ fn partitions_of_an_unfenced_leader_are_named_unless_only_its_address_is_wrong()
     let expected =
         "Failed: broker 2 is not reachable at the advertised address (b2:9092: connection refused)";
     check(3, wrong_address, &[expected]);
+
+    let also_stopped = |it: &mut Observations| {
+        wrong_address(it);
+        it.add_topic("led-by-3", &[3, 1, 2], &[3, 1, 2]);
+        it.lose_contact(3, Contact::Refused);
+    };
+    let stopped = "Failed: broker 3 is down or unreachable (b3:9092: connection refused)";
+    let leaders = "- 1 partition whose leader does not respond: led-by-3-0";
+    check(3, also_stopped, &[stopped, leaders, expected]);
 }
 
 #[test]

@@ -17,10 +17,12 @@ pub(super) async fn check(
     local: Option<&LocalNode>,
     report: &mut Report,
 ) {
-    let observed = match Box::pin(observe(admin)).await {
-        Ok((observed, _)) => observed,
+    let (observed, connected) = match Box::pin(observe(admin)).await {
+        Ok(observed) => observed,
         Err(error) => return bootstrap::explain_metadata_error(admin, &error, report).await,
     };
+    // The first broker may be cut off from the controllers.
+    let admin = &connected;
 
     if observed.metadata.brokers.is_empty() {
         return report.add_with_advice(
@@ -45,10 +47,12 @@ pub(super) async fn check(
     }
 
     // Without a controller, the request might only delay the report.
-    if matches!(observed.quorum, QuorumState::Led(..))
-        && let Some(finding) = find_capped_min_isr(admin, &observed).await
-    {
-        report.add_diagnosed(&finding);
+    let (capped, min_isr_gap) = match observed.quorum {
+        QuorumState::Led(..) => find_capped_min_isr(admin, &observed).await,
+        QuorumState::Leaderless(_) | QuorumState::Unchecked(_) => (None, None),
+    };
+    if let Some(finding) = &capped {
+        report.add_diagnosed(finding);
     }
 
     let serving = Vec::from_iter(observed.brokers.iter().filter(|it| it.is_serving()));
@@ -67,7 +71,7 @@ pub(super) async fn check(
         machine::check_open_files(&broker.node, report).await;
     }
 
-    for unchecked in &diagnosis.unchecked {
+    for unchecked in diagnosis.unchecked.iter().chain(&min_isr_gap) {
         report.add_unchecked(unchecked);
     }
     if diagnosis.unchecked.iter().any(|it| it.gap.reason == GapKind::NotPermitted) {

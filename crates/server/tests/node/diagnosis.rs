@@ -261,6 +261,7 @@ fn min_isr_above_the_replication_factor_is_an_advisory() -> Result<()> {
             doctor.to_string().contains("above the replication factor") == is_capped,
             "{doctor}"
         );
+        ensure!(doctor.to_string().contains("none offline or under-replicated"), "{doctor}");
     }
     Ok(())
 }
