@@ -7,11 +7,11 @@ use crate::workspace::{self, Package};
 /// The layers from the bottom up. Each is a list of tiers, and a crate may depend only on crates of earlier tiers.
 const LAYERS: &[(&str, &[&[&str]])] = &[
     ("foundation", &[&["codec", "types", "sys", "pattern"], &["metrics"]]),
-    ("formats", &[&["config", "record", "schema", "protocol"]]),
+    ("formats", &[&["config", "record", "schema", "protocol", "serdes"]]),
     (
         CORES,
         &[
-            &["log", "coordinator", "quota", "planner"],
+            &["log", "coordinator", "quota", "planner", "registry"],
             &["auth"],
             &["replica", "quorum", "metadata", "group", "txn", "share", "history"],
             &["tier"],
@@ -24,6 +24,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["partitions"],
             &["coordinator-service", "metadata-service", "tiering"],
             &["telemetry"],
+            &["registry-service"],
             &["broker"],
         ],
     ),
@@ -32,6 +33,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         TOOLS,
         &[
             &["cli-support"],
+            &["transcoder"],
             &["admin"],
             &["cli"],
             &["kafka-tools", "load", "console", "devcluster"],

@@ -1,0 +1,1 @@
+//! Converts records between JSON and the formats of a schema registry.
