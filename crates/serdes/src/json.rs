@@ -1,10 +1,39 @@
-//! Json schemas, which are rejected for now.
-#![allow(unused_variables, reason = "only the interface exists")]
+//! JSON Schema, drafts 4, 6, 7, 2019-09 and 2020-12.
+//!
+//! A schema and its imports are parsed into flat documents, and compiled into one graph of subschemas, in which a
+//! `$ref` is an edge. Comparison and validation work on that graph.
 
-use crate::*;
+mod compatibility;
+mod compiler;
+mod decimal;
+mod document;
+mod ecma;
+mod graph;
+mod keywords;
+mod parser;
+mod path;
+mod pattern;
+mod render;
+mod resolver;
+mod uri;
+mod validator;
+
+use self::document::{Document, Value};
+use self::graph::{Graph, NodeId};
+use self::parser::ParseError;
+use self::path::Quoted;
+use self::render::Style;
+use crate::limits::{DEPTH_MAX, TEXT_BYTES_MAX};
+use crate::{Budget, Comparison, Import, Origin, PayloadError, Policy, SchemaError, TooComplex};
+
+/// The bytes of text that cost one step of a [`Budget`].
+const BYTES_PER_STEP: usize = 64;
 
 #[derive(Debug)]
-pub(crate) enum JsonSchema {}
+pub(crate) struct JsonSchema {
+    graph: Graph,
+    title: Option<String>,
+}
 
 impl JsonSchema {
     pub(crate) fn parse(
@@ -12,27 +41,75 @@ impl JsonSchema {
         imports: &[Import<'_>],
         origin: Origin,
     ) -> Result<Self, SchemaError> {
-        Err(SchemaError::Invalid("this schema type is not supported".to_owned()))
+        let own = parse_document(text, "the schema")?;
+        let title = own.root().get("title").and_then(Value::as_str).map(String::from);
+
+        let mut documents = vec![own];
+        for import in imports {
+            let subject = format!("the referenced schema {}", Quoted(import.name));
+            documents.push(parse_document(import.text, &subject)?);
+        }
+
+        Ok(Self { graph: compiler::compile(documents, imports, origin)?, title })
     }
+
     pub(crate) fn render(&self) -> String {
-        match *self {}
+        self.write(Style::Stored)
     }
+
     pub(crate) fn normalize(&self) -> String {
-        match *self {}
+        self.write(Style::Normalized)
     }
 
     pub(crate) fn record_name(&self) -> Option<&str> {
-        match *self {}
+        self.title.as_deref()
     }
+
     pub(crate) fn compare_as_reader(
         &self,
         writer: &Self,
         policy: Policy,
         budget: &mut Budget,
     ) -> Result<Comparison, TooComplex> {
-        match *self {}
+        compatibility::compare(&self.graph, &writer.graph, policy, budget)
     }
+
     pub(crate) fn validate(&self, payload: &[u8], budget: &mut Budget) -> Result<(), PayloadError> {
-        match *self {}
+        validator::validate(&self.graph, NodeId::ROOT, payload, budget)
     }
+
+    fn write(&self, style: Style) -> String {
+        let root = self.graph.source(NodeId::ROOT);
+        root.map(|it| render::to_string(it, style)).unwrap_or_default()
+    }
+}
+
+/// Returns the document of the rendered text, which has no duplicate keys.
+fn parse_document(text: &str, subject: &str) -> Result<Document<'static>, SchemaError> {
+    let describe = |error| match error {
+        ParseError::TooDeep => {
+            SchemaError::TooLarge(format!("{subject} nests more than {DEPTH_MAX} levels deep"))
+        }
+        ParseError::Syntax { offset, problem } => {
+            SchemaError::Invalid(format!("{subject} is not valid JSON: {problem} at byte {offset}"))
+        }
+    };
+
+    let given = parser::parse(text.into()).map_err(describe)?;
+    let rendered = render::to_string(given.root(), Style::Stored);
+
+    // Numbers can grow, and the stored text must be parsed again later.
+    if rendered.len() > TEXT_BYTES_MAX {
+        return Err(SchemaError::TooLarge(format!(
+            "{subject} has {} bytes as stored; the limit is {TEXT_BYTES_MAX}",
+            rendered.len()
+        )));
+    }
+
+    parser::parse(rendered.into()).map_err(describe)
+}
+
+/// The steps for reading `text` once.
+fn text_steps(text: &str) -> usize {
+    1 + text.len() / BYTES_PER_STEP
 }
