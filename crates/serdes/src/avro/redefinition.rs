@@ -2,7 +2,8 @@
 //!
 //! Stored texts depend on it: they repeat the definitions of the types that are nested in their imports.
 
-use super::document::{Json, sorted_members};
+use super::defaults;
+use super::document::sorted_members;
 use super::model::{Field, Kind, Type, TypeId, Types};
 use crate::SchemaError;
 
@@ -40,8 +41,10 @@ fn is_same_definition(types: &Types, left: &Type, right: &Type) -> bool {
 }
 
 fn is_same_field(types: &Types, left: &Field, right: &Field) -> bool {
-    // As text, NaN equals itself.
-    let default = |field: &Field| field.default.as_ref().map(|it| Json::sorted(it).to_string());
+    // A normalized text must agree with its imports, which may not be normalized. As text, NaN equals itself.
+    let default = |field: &Field| {
+        field.default.as_ref().map(|it| defaults::normalize(types, it, field.type_id).to_string())
+    };
 
     left.name == right.name
         && left.order == right.order

@@ -110,6 +110,7 @@ impl Warning<'_> {
                 reader.unwrap_or("none"),
                 writer.unwrap_or("none")
             ),
+
             Self::Rounding { reader, writer } => format!(
                 "the reader's {} rounds values of the writer's {} beyond 2^{}; keep the type if values can be so large",
                 reader.name(),

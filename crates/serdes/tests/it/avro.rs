@@ -1,7 +1,13 @@
 //! Avro schemas.
+#![allow(clippy::indexing_slicing, reason = "a panic fails the test")]
 
 mod compare;
+mod generate;
+mod limits;
+mod model;
+mod oracle;
 mod parse;
+mod properties;
 mod validate;
 
 use ottla_serdes::{

@@ -25,6 +25,14 @@ fn renders_as_java_does() {
             r#"{"type":"fixed","name":"F","namespace":"a","doc":"d","size":2,"x":1,"aliases":["G","b.H"]}"#,
         ),
         (
+            r#"{"type":"array","a":1,"logicalType":"map","items":{"type":"record","name":"E","fields":[{"name":"key","type":"int"},{"name":"value","type":"int"}]}}"#,
+            r#"{"type":"array","items":{"type":"record","name":"E","fields":[{"name":"key","type":"int"},{"name":"value","type":"int"}]},"logicalType":"map","a":1}"#,
+        ),
+        (
+            r#"{"type":"record","name":"V","a":1,"logicalType":"variant","fields":[{"name":"metadata","type":"bytes"},{"name":"value","type":"bytes"}]}"#,
+            r#"{"type":"record","name":"V","fields":[{"name":"metadata","type":"bytes"},{"name":"value","type":"bytes"}],"logicalType":"variant","a":1}"#,
+        ),
+        (
             r#"[{"type":"array","items":"F"},{"type":"fixed","name":"F","size":1}]"#,
             r#"[{"type":"array","items":{"type":"fixed","name":"F","size":1}},"F"]"#,
         ),
@@ -115,6 +123,16 @@ fn type_nested_in_an_import_is_stored_with_its_definition() {
     let kind = r#"{"type":"enum","name":"Kind","namespace":"a","symbols":["HOME"]}"#;
     assert_eq!(stored, with_field(kind));
     assert_eq!(try_parse(&stored, &[ADDRESS], Origin::New).unwrap().render(), stored);
+}
+
+#[test]
+fn normalized_definition_agrees_with_the_import() {
+    let import = with_field(&record("S", r#"{"name":"g","type":"double","default":1}"#));
+    let schema = try_parse(r#"["S"]"#, &[&import], Origin::New).unwrap();
+
+    let normalized = schema.normalize();
+    assert!(normalized.contains(r#""default":1.0"#), "{normalized}");
+    try_parse(&normalized, &[&import], Origin::Stored).unwrap();
 }
 
 #[test]
