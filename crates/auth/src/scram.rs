@@ -12,6 +12,7 @@ use std::fmt;
 use hmac::{Hmac, Mac};
 use pbkdf2::pbkdf2_hmac;
 use sha2::{Digest, Sha256, Sha512};
+use subtle::ConstantTimeEq;
 
 pub use client::{ScramClient, ScramVerifier};
 pub use server::{ScramChallenge, ScramDecoy, ScramServer};
@@ -170,6 +171,13 @@ impl ScramCredential {
             server_key: mechanism.hmac(salted_password, b"Server Key"),
             iterations,
         }
+    }
+
+    /// Whether this credential was derived from `password`. Takes milliseconds of CPU time for the usual iteration
+    /// counts, and the same time for any wrong password.
+    pub fn verifies(&self, mechanism: ScramMechanism, password: &[u8]) -> bool {
+        let derived = Self::new(mechanism, password, &self.salt, self.iterations);
+        derived.stored_key.ct_eq(&self.stored_key).into()
     }
 }
 

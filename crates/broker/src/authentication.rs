@@ -5,6 +5,7 @@
 //! handlers are in [`crate::api::sasl`].
 
 mod exchange;
+mod http;
 mod issuer;
 mod kerberos;
 mod metrics;
@@ -18,7 +19,7 @@ use arc_swap::ArcSwap;
 use ottla_auth::{JaasModule, Principal, ScramDecoy, TlsNameRules, host_name};
 use ottla_config::{BrokerConfig, ListenerSecurity, RevocationConfig, SecurityProtocol};
 use ottla_metadata::{ClusterImage, TokenKey};
-use ottla_net::ConnectionContext;
+use ottla_net::{ConnectionContext, TlsPeer};
 use ottla_node_context::Clock;
 use ottla_protocol::ApiKey;
 use ottla_types::{MonoTime, WallTime};
@@ -28,6 +29,7 @@ use tokio::task::JoinSet;
 pub(crate) use exchange::{
     AuthenticatedUser, ExchangeContext, ExchangeStep, Mechanism, SaslExchange,
 };
+pub(crate) use http::HttpAuthenticator;
 pub(crate) use issuer::Issuer;
 use kerberos::KerberosAcceptor;
 pub(crate) use metrics::AuthOutcome;
@@ -377,54 +379,53 @@ impl Authentication {
 
     /// The authentication state of a new connection.
     pub(crate) fn initial_state(&self, connection: &ConnectionContext) -> AuthState {
+        match self.identify_connection(&connection.listener, connection.tls.as_ref()) {
+            Ok(Some(principal)) => {
+                let host = host_name(connection.peer.ip());
+                let identity = Arc::new(ClientIdentity { principal, by_token: false, host });
+                AuthState::Authenticated { identity, expires_at: None, mechanism: None }
+            }
+            Ok(None) => AuthState::AwaitingHandshake,
+            Err(reason) => AuthState::Failed(reason),
+        }
+    }
+
+    /// The principal that a connection has by itself; `None` if the client must present credentials.
+    fn identify_connection(
+        &self,
+        listener: &str,
+        tls: Option<&TlsPeer>,
+    ) -> Result<Option<Principal>, String> {
         // The listener may have been removed since it accepted this connection. Its name then has no settings, or has
         // settings for another protocol.
-        let removed = || {
-            AuthState::Failed(
-                "the listener was removed, or its security settings have not been applied"
-                    .to_owned(),
-            )
-        };
-        let Some(auth) = self.listeners.load().get(&*connection.listener).cloned() else {
-            return removed();
-        };
+        const REMOVED: &str =
+            "the listener was removed, or its security settings have not been applied";
+        let auth = self.listeners.load().get(listener).cloned().ok_or(REMOVED)?;
+
         // A PLAINTEXT listener has an entry, but no authentication setup.
         let protocol =
             auth.as_ref().map_or(SecurityProtocol::Plaintext, |auth| auth.settings.protocol);
-        if protocol.has_tls() != connection.tls.is_some() {
-            return removed();
+        if protocol.has_tls() != tls.is_some() {
+            return Err(REMOVED.to_owned());
         }
 
         // Check the protocol, not the enabled mechanisms: a SASL listener without mechanisms rejects all clients.
         if protocol.has_sasl() {
-            return AuthState::AwaitingHandshake;
+            return Ok(None);
         }
 
         // A certificate with an unreadable name must not be treated like a missing certificate.
-        if connection
-            .tls
-            .as_ref()
-            .is_some_and(|tls| tls.name.is_none() && !tls.certificates.is_empty())
-        {
-            return AuthState::Failed(
-                "failed to read the subject name of the client certificate".to_owned(),
-            );
+        if tls.is_some_and(|tls| tls.name.is_none() && !tls.certificates.is_empty()) {
+            return Err("failed to read the subject name of the client certificate".to_owned());
         }
 
-        let certificate = connection.tls.as_ref().and_then(|tls| tls.name.as_deref());
-        let principal = match auth.zip(certificate) {
+        match auth.zip(tls.and_then(|tls| tls.name.as_deref())) {
             Some((auth, name)) if protocol == SecurityProtocol::Ssl => {
-                match auth.principal_rules.apply(name) {
-                    Ok(name) => Principal::user(&name),
-                    Err(error) => return AuthState::Failed(error.to_string()),
-                }
+                let name = auth.principal_rules.apply(name).map_err(|error| error.to_string())?;
+                Ok(Some(Principal::user(&name)))
             }
-            _ => Principal::anonymous(),
-        };
-
-        let host = host_name(connection.peer.ip());
-        let identity = Arc::new(ClientIdentity { principal, by_token: false, host });
-        AuthState::Authenticated { identity, expires_at: None, mechanism: None }
+            _ => Ok(Some(Principal::anonymous())),
+        }
     }
 
     /// Maximum request size before authentication.

@@ -149,6 +149,30 @@ impl Permissions {
         self.decide(operation, kind, name, false)
     }
 
+    /// For a resource with two names: whether the decision for `name` takes precedence over that for `other`. A DENY ACL
+    /// wins, then an ALLOW ACL; `allow.everyone.if.no.acl.found` applies only if neither name has an ACL.
+    pub(crate) fn overrules(
+        &self,
+        operation: Operation,
+        kind: ResourceType,
+        name: &str,
+        other: &str,
+    ) -> bool {
+        let Some(state) = &self.state else { return false };
+        let acls = state.acls.current();
+        let AclState::Loaded(acls) = &**acls else { return false };
+
+        let precedence = |name| match acls
+            .authorize(self.client(), Action { operation, resource_type: kind, name })
+        {
+            Decision::AllowedByDefault => 0,
+            Decision::DeniedByDefault => 1,
+            Decision::Allowed(_) | Decision::SuperUser => 2,
+            Decision::Denied(_) => 3,
+        };
+        precedence(name) > precedence(other)
+    }
+
     /// Whether an authorizer is configured; without one, every client may do everything.
     pub(crate) fn has_authorizer(&self) -> bool {
         self.state.is_some()

@@ -27,6 +27,7 @@ mod parts;
 mod quotas;
 mod request;
 mod request_timer;
+mod schema_registry;
 mod server_metrics;
 pub mod storage;
 mod topic_creation;

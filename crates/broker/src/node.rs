@@ -21,6 +21,7 @@ use tokio::task::JoinHandle;
 
 use crate::log_levels::LogLevels;
 use crate::parts::{NodeComponents, NodeParts};
+use crate::schema_registry;
 use crate::storage::{self, FormatOptions, FoundDirectories, StorageError};
 
 mod assemble;
@@ -135,6 +136,15 @@ pub enum StartError {
         #[source]
         source: std::io::Error,
     },
+    /// The schema registry's listener failed to bind.
+    #[error("failed to bind ottla.schema.registry.listener to {address}")]
+    SchemaRegistry {
+        /// The address.
+        address: String,
+        /// The operating system error.
+        #[source]
+        source: std::io::Error,
+    },
     /// A listener's TLS or SASL setup failed.
     #[error(transparent)]
     Protection(#[from] ListenerSecurityError),
@@ -177,6 +187,7 @@ impl From<MetadataDiskError> for StartError {
 /// The error that the start would fail with.
 pub fn check_config(loaded: &Loaded, lookup: &dyn Lookup) -> Result<(), StartError> {
     load_config_files(loaded, lookup)?;
+    schema_registry::read_config(loaded)?;
     Ok(BoundHttpPort::check_files(&loaded.config)?)
 }
 
@@ -243,6 +254,7 @@ impl Node {
             storage::find_directories(&options.loaded.config)?;
         let (security, remote_store) = load_config_files(&options.loaded, &*options.lookup)?;
         let NodeSecurity { outgoing, authentication, authorization, certificates } = security;
+        let registry = schema_registry::bind(&options.loaded)?;
         let Loaded { settings, config, .. } = options.loaded;
         let control_plane = ControlPlane::start()?;
 
@@ -296,6 +308,9 @@ impl Node {
         tasks.extend(Self::spawn_maintenance_tasks(&parts, &control_plane, publisher));
         tasks.extend(metadata_directory.as_ref().map(metadata::spawn_reserved_space_task));
         let http = Self::start_telemetry(&parts, http, options.console, &mut tasks);
+        if let Some(listener) = registry {
+            schema_registry::serve(&parts, listener)?;
+        }
         let housekeeping = parts.replicas.start_housekeeping();
         let mover = MoverThread::start(parts.node.clone(), parts.replicas.directories.clone())?;
 
@@ -426,6 +441,11 @@ impl Node {
         self.http.as_ref().map(HttpServer::address)
     }
 
+    /// The URL of the schema registry, if this node serves it.
+    pub fn schema_registry_url(&self) -> Option<&str> {
+        self.parts.schemas.url()
+    }
+
     /// The cluster id.
     pub fn cluster_id(&self) -> &str {
         self.parts.node.cluster_id()
@@ -500,6 +520,7 @@ impl Node {
             tracing::warn!(connections = report.cut, "forcibly closed connections at shutdown");
         }
 
+        self.parts.schemas.stop();
         if let Some(tiering) = &self.parts.tiering {
             tiering.stop().await;
         }

@@ -18,11 +18,13 @@ use ottla_metadata_service::quorum::{ControllerHandle, QuorumHandle};
 use ottla_net::{LimitsHandle, WorkerShards};
 use ottla_node_context::{ControllerView, Forwarder, NodeContext};
 use ottla_partitions::{PageCacheLoader, ReplicaManager};
+use ottla_registry_service::SchemaRegistry;
 use ottla_telemetry::Telemetry;
 use ottla_tiering::TieredStorage;
 use ottla_types::NodeId;
 use parking_lot::Mutex;
 
+use crate::api::produce::ProduceOrder;
 use crate::authentication::Authentication;
 use crate::authorization::Authorization;
 use crate::fetch_session::FetchSessionCache;
@@ -34,7 +36,11 @@ use crate::topic_creation::AutoTopicCreator;
 
 /// A handle to the components of a running node. Requests clone the `Arc` around it, so each connection has its own
 /// handle: a single reference count would be written by every core.
-pub(crate) struct NodeParts(Arc<NodeComponents>);
+pub(crate) struct NodeParts {
+    components: Arc<NodeComponents>,
+    /// The Produce requests of this handle's connection that wait for schema validation.
+    pub(crate) produce_order: ProduceOrder,
+}
 
 impl std::fmt::Debug for NodeParts {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -44,11 +50,14 @@ impl std::fmt::Debug for NodeParts {
 
 impl NodeParts {
     pub(crate) fn new(components: NodeComponents) -> Arc<Self> {
-        Arc::new(Self(Arc::new(components)))
+        Arc::new(Self { components: Arc::new(components), produce_order: ProduceOrder::default() })
     }
 
     pub(crate) fn for_connection(&self) -> Arc<Self> {
-        Arc::new(Self(self.0.clone()))
+        Arc::new(Self {
+            components: self.components.clone(),
+            produce_order: ProduceOrder::default(),
+        })
     }
 }
 
@@ -56,7 +65,7 @@ impl std::ops::Deref for NodeParts {
     type Target = NodeComponents;
 
     fn deref(&self) -> &NodeComponents {
-        &self.0
+        &self.components
     }
 }
 
@@ -86,6 +95,7 @@ pub(crate) struct NodeComponents {
     pub(crate) replicas: Arc<ReplicaManager>,
     /// Set on a broker that has tiered storage enabled.
     pub(crate) tiering: Option<TieredStorage>,
+    pub(crate) schemas: SchemaRegistry,
     /// The group, transaction and share coordinators.
     pub(crate) coordinators: Arc<Coordinators>,
     /// Buffers for small fetch reads.
@@ -165,6 +175,7 @@ uses! {
     &'a Arc<AutoTopicCreator>: |parts| &parts.topic_creation,
     &'a Arc<ReplicaManager>: |parts| &parts.replicas,
     &'a Arc<Coordinators>: |parts| &parts.coordinators,
+    &'a SchemaRegistry: |parts| &parts.schemas,
     &'a Arc<Telemetry>: |parts| &parts.telemetry,
     &'a Arc<Quotas>: |parts| &parts.quotas,
     Option<&'a Arc<dyn LogLevels>>: |parts| parts.log_levels.as_ref(),

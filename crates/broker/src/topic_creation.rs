@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_config::BrokerConfig;
+use ottla_config::{BrokerConfig, RegistryConfig};
 use ottla_coordinator_service::{OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
 use ottla_node_context::{Forwarder, NodeContext};
 use ottla_protocol::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -43,10 +43,7 @@ impl AutoTopicCreator {
         {
             let mut in_flight = self.in_flight.lock();
             for topic in topics {
-                // Tiered storage creates its own topic; the defaults would let its records expire.
-                if topic.as_str() != ottla_tiering::METADATA_TOPIC
-                    && in_flight.insert(topic.clone())
-                {
+                if !self.is_created_by_its_service(&topic) && in_flight.insert(topic.clone()) {
                     new_topics.push(topic);
                 }
             }
@@ -64,6 +61,18 @@ impl AutoTopicCreator {
                 in_flight.remove(topic);
             });
         });
+    }
+
+    /// Tiered storage and the schema registry create their own topics; the defaults would let the records expire.
+    fn is_created_by_its_service(&self, topic: &str) -> bool {
+        let has_registry = || {
+            let config =
+                RegistryConfig::read(&self.node.config.load(), self.node.layers.load().texts());
+            config.is_ok_and(|it| it.is_some())
+        };
+
+        topic == ottla_tiering::METADATA_TOPIC
+            || (topic == ottla_registry_service::TOPIC && has_registry())
     }
 
     /// Creates topics, and returns the ones that the controller rejected, with the reasons.

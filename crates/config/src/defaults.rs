@@ -224,6 +224,7 @@ const BUILT_IN_DEFAULTS: &[(&str, &str)] = &[
     ("transaction.state.log.min.isr", "1"),
     ("share.coordinator.state.topic.replication.factor", "1"),
     ("share.coordinator.state.topic.min.isr", "1"),
+    ("ottla.schema.registry.listener", "127.0.0.1:8081"),
 ];
 
 /// Replication configs. A value above 1 in any of them implies a multi-broker cluster.

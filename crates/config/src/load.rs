@@ -455,6 +455,11 @@ impl Loader {
         let console = crate::ConsoleConfig::read(config, &texts).warnings(config, &texts);
         self.notices.extend(console.into_iter().map(Notice::Doubtful));
 
+        // The node reports an error in these settings when it opens the listener.
+        if let Ok(Some(registry)) = crate::RegistryConfig::read(config, &texts) {
+            self.notices.extend(registry.exposure_warning(config).map(Notice::Doubtful));
+        }
+
         for listener in &config.listeners.advertised {
             if listener.host.is_none() && config.roles.broker {
                 self.notices.push(Notice::Doubtful(format!(

@@ -44,6 +44,7 @@ pub fn validate_topic_configs(
         )));
     }
 
+    crate::schema_validation::validate_schema_configs(overrides)?;
     crate::tiering::validate_tiered_topic(&texts, broker)
 }
 

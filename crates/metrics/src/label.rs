@@ -88,6 +88,8 @@ labels! {
     pub struct ListenerName { listener: "listener" }
     /// A partition.
     pub struct Partition { topic: "topic", partition: "partition" }
+    /// A request to the schema registry.
+    pub struct RegistryRequest { operation: "operation", status: "status" }
     /// A network thread.
     pub struct Processor { processor: "networkProcessor" }
     /// A group protocol.

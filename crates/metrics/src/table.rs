@@ -132,6 +132,24 @@ areas! {
         TIER_CACHE_BYTES = Definition::new("ottla_tier_cache_bytes", MetricType::Gauge),
             "Memory used by the cache of remote segments, including running downloads.";
     }
+    "Schema registry" {
+        REGISTRY_REQUESTS = Definition::new("ottla_schema_registry_requests_total", MetricType::Counter).tags(label::RegistryRequest::NAMES),
+            "Number of requests to the schema registry, by operation and HTTP status.";
+        REGISTRY_SUBJECTS = Definition::new("ottla_schema_registry_subjects", MetricType::Gauge),
+            "Number of subjects.";
+        REGISTRY_VERSIONS = Definition::new("ottla_schema_registry_versions", MetricType::Gauge),
+            "Number of versions of all subjects.";
+        REGISTRY_BYTES = Definition::new("ottla_schema_registry_schema_bytes", MetricType::Gauge),
+            "Total size of the schemas' texts, which ottla.schema.registry.max.bytes limits.";
+        REGISTRY_UNREADABLE_RECORDS = Definition::new("ottla_schema_registry_unreadable_records", MetricType::Gauge),
+            "Number of records in _schemas that could not be decoded and were skipped.";
+        REGISTRY_STALE_TIME = Definition::new("ottla_schema_registry_stale_seconds", MetricType::Gauge),
+            "How long this broker has failed to read _schemas to its end; 0 while it succeeds.";
+        SCHEMA_INVALID_RECORDS = Definition::new("ottla_schema_validation_invalid_records_total", MetricType::Counter).tags(label::Topic::NAMES),
+            "Number of produced records that failed schema validation, whether they were rejected or only counted.";
+        SCHEMA_UNCHECKED_BATCHES = Definition::new("ottla_schema_validation_unchecked_batches_total", MetricType::Counter).tags(label::Topic::NAMES),
+            "Number of produced batches that could not be validated in time. They get a retriable error, unless the topic only counts.";
+    }
     "Requests" {
         REQUESTS_TOTAL = meter("kafka.network", "RequestMetrics", "RequestsPerSec").tags(label::RequestVersion::NAMES),
             "Number of completed requests, by request type and API version.";

@@ -11,7 +11,7 @@ use ottla_tls::{ClientTls, ServerTls};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-use crate::handshake::{accept, complete_handshake};
+use crate::handshake::{TlsPeer, accept, complete_handshake};
 use crate::tls_halves::{TlsReader, TlsWriter, split};
 
 /// A TLS connection over TCP, after the handshake.
@@ -32,10 +32,23 @@ impl TlsStream {
     /// # Errors
     /// Fails if the handshake fails or takes longer than `timeout`; the error message gives the reason.
     pub async fn accept(stream: TcpStream, tls: &ServerTls, timeout: Duration) -> io::Result<Self> {
+        Ok(Self::accept_with_peer(stream, tls, timeout).await?.0)
+    }
+
+    /// Like [`Self::accept`], and also returns the client's certificate.
+    ///
+    /// # Errors
+    /// See [`Self::accept`].
+    pub async fn accept_with_peer(
+        stream: TcpStream,
+        tls: &ServerTls,
+        timeout: Duration,
+    ) -> io::Result<(Self, TlsPeer)> {
         let session = accept(&stream, tls, timeout)
             .await
             .map_err(|error| io::Error::other(error.to_string()))?;
-        Ok(Self::from_session(stream, *session))
+        let peer = TlsPeer::from_session(&session);
+        Ok((Self::from_session(stream, *session), peer))
     }
 
     /// Runs the client side of the handshake on a connection to `host`.

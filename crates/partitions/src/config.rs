@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use ottla_config::{
-    Compression, Durability as ConfiguredDurability, ProduceValidation, TieringConfig,
-    TimestampType, TopicConfig, TopicTieringConfig,
+    Compression, Durability as ConfiguredDurability, ProduceValidation, RegistryConfig,
+    TieringConfig, TimestampType, TopicConfig, TopicTieringConfig,
 };
 use ottla_log::{LocalRetention, LogConfig, Validation};
 use ottla_metadata::{ClusterImage, ConfigResource, LeaderRecovery, PartitionState};
@@ -151,6 +151,12 @@ fn partition_config(
         config.durability = ConfiguredDurability::Fsync;
     }
 
+    // Records refer to a schema's id as soon as its registration is acknowledged.
+    let is_managed_by_registry = RegistryConfig::is_managed(&overrides);
+    if is_managed_by_registry {
+        config.durability = ConfiguredDurability::Fsync;
+    }
+
     // The controller rejects this combination, but a change of the broker's default policy can still cause it.
     if tiering.is_some() && std::mem::take(&mut config.cleanup.compact) {
         tracing::warn!(%topic, "not compacting a topic with remote.storage.enable=true");
@@ -173,6 +179,7 @@ fn partition_config(
         flush_age: config.flush_age,
         lag_max: broker.replication.lag_max,
         tiering: tiering.map(|tiering| tiering_settings(&tiering, &config)),
+        is_managed_by_registry,
         leader_throttled: config.leader_throttled,
         follower_throttled: config.follower_throttled,
     }

@@ -54,7 +54,7 @@ pub use partition::{
     Acks, AppendResult, ClientBatch, CoordinatorBatch, FetchIsolation, FsLog, OffsetSpec,
     Partition, PartitionConfig, PartitionStats, REMOTE_NOT_READY, RangeRead, ReadOutcome, ReadSpec,
     ReaderKind, RemoteStorage, SyncStart, TOMBSTONES_COMPLETE_FROM, TOMBSTONES_KEPT_FROM,
-    TimestampAndOffset,
+    TimestampAndOffset, expected_end_offset,
 };
 pub use partitions::{HostedTopic, PartitionId, Partitions};
 pub use pending_commits::PendingCommits;

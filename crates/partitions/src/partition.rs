@@ -26,6 +26,7 @@ use crate::purgatory::{Purgatory, RequestWaiter, Wakeups};
 mod append;
 mod checkpoints;
 mod compaction;
+mod conditional_append;
 mod corruption;
 mod failures;
 mod housekeeping;
@@ -43,6 +44,7 @@ mod tombstones;
 pub use append::{Acks, AppendResult, ClientBatch, CoordinatorBatch, SyncStart};
 pub(crate) use checkpoints::{CheckpointLimits, fill_end_offsets};
 pub(crate) use compaction::CompactionClaim;
+pub use conditional_append::expected_end_offset;
 pub use housekeeping::PartitionStats;
 pub use offsets::{OffsetSpec, TimestampAndOffset};
 pub(crate) use ottla_replica::{Durability, FollowError, LeaderFetchResponse};
@@ -75,6 +77,8 @@ pub struct PartitionConfig {
     pub(crate) follower_throttled: ThrottledReplicas,
     /// Set if both the topic and this broker have tiered storage enabled.
     pub(crate) tiering: Option<TieringSettings>,
+    /// Whether this is `_schemas`, and takes only conditional appends.
+    pub(crate) is_managed_by_registry: bool,
 }
 
 impl PartitionConfig {

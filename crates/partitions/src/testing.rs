@@ -40,6 +40,7 @@ pub(crate) fn partition_config(durability: Durability) -> PartitionConfig {
         flush_age: None,
         lag_max: Duration::from_secs(30),
         tiering: None,
+        is_managed_by_registry: false,
         leader_throttled: ThrottledReplicas::Of(Vec::new()),
         follower_throttled: ThrottledReplicas::Of(Vec::new()),
     }

@@ -11,6 +11,7 @@ pub trait Access {
 
 /// The Kafka ACL operations that the registry uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Operation {
     /// Read, look up, or test compatibility.
     Describe,
@@ -26,6 +27,7 @@ pub enum Operation {
 
 /// What an operation applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Resource<'a> {
     /// A subject, qualified as `:.context:name` unless it is in the default context.
     Subject(&'a str),

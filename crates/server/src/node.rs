@@ -88,6 +88,9 @@ fn announce_ready(node: &Node, console_scheme: Option<&str>) {
     if let Some((scheme, address)) = console_scheme.zip(node.http_address()) {
         tracing::info!("web console at {}", console::url(scheme, address));
     }
+    if let Some(url) = node.schema_registry_url() {
+        tracing::info!("schema registry at {url}");
+    }
     let worker_threads = tokio::runtime::Handle::current().metrics().num_workers();
     tracing::info!(cluster_id = node.cluster_id(), worker_threads, "ready");
     // Tools such as Testcontainers wait for a specific line in Kafka's log. `OTTLA_READY_LINE` sets that line, which is
@@ -302,6 +305,7 @@ fn print_dev_endpoints(
                 "cluster_id": node.cluster_id(),
                 "http": http,
                 "console": console,
+                "schema_registry": node.schema_registry_url(),
                 "data": data.display().to_string(),
                 "pid": std::process::id(),
             });
@@ -312,6 +316,9 @@ fn print_dev_endpoints(
             text.line(format!("  bootstrap.servers  {bootstrap}"));
             if let Some(url) = console {
                 text.line(format!("  console            {url}"));
+            }
+            if let Some(url) = node.schema_registry_url() {
+                text.line(format!("  schema registry    {url}"));
             }
             if let Some(http) = http {
                 text.line(format!("  metrics            {http_scheme}://{http}/metrics"));

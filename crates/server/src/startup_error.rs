@@ -6,7 +6,7 @@ use std::path::Path;
 use ottla_broker::storage::StorageError;
 use ottla_broker::{BindError, StartError};
 use ottla_cli::{Exit, Failure, format_with_causes};
-use ottla_config::BrokerConfig;
+use ottla_config::{BrokerConfig, RegistryConfig};
 use ottla_log::DirectoryError;
 use ottla_types::{ErrorOrigin, TopicPartition};
 
@@ -64,9 +64,11 @@ fn startup_failure(error: &StartError, ports: PortSource) -> Failure {
             Failure::new(Exit::Conflict, text).with_hint("Correct the host in `listeners`.")
         }
         StartError::Http { address, source } => {
-            let change_port_hint = "set another port in `ottla.http.listener`, or `none`";
-            let port = address.rsplit(':').next().and_then(|port| port.parse().ok());
-            let hint = port_hint(source, port.unwrap_or_default(), change_port_hint);
+            let hint = http_port_hint(source, address, "ottla.http.listener");
+            Failure::new(Exit::Conflict, text).with_hint(hint)
+        }
+        StartError::SchemaRegistry { address, source } => {
+            let hint = http_port_hint(source, address, RegistryConfig::LISTENER);
             Failure::new(Exit::Conflict, text).with_hint(hint)
         }
         StartError::Tiering(_) => Failure::new(Exit::Usage, text),
@@ -86,6 +88,12 @@ fn startup_failure(error: &StartError, ports: PortSource) -> Failure {
             ),
         _ => Failure::new(Exit::Failed, text),
     }
+}
+
+/// `key` is the config that holds `address`.
+fn http_port_hint(error: &io::Error, address: &str, key: &str) -> String {
+    let port = address.rsplit(':').next().and_then(|port| port.parse().ok());
+    port_hint(error, port.unwrap_or_default(), &format!("set another port in `{key}`, or `none`"))
 }
 
 fn port_hint(error: &io::Error, port: u16, change_port_hint: &str) -> String {

@@ -24,7 +24,8 @@ impl ScramDecoy {
         Self { secret: secret.to_vec(), iterations: iterations.max(MIN_SCRAM_ITERATIONS) }
     }
 
-    fn credential(&self, mechanism: ScramMechanism, user: &str) -> ScramCredential {
+    /// A credential for `user` that no password matches.
+    pub fn credential(&self, mechanism: ScramMechanism, user: &str) -> ScramCredential {
         const ALPHABET: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
         let derive =
             |label: &str| mechanism.hmac(&self.secret, format!("{label}{user}").as_bytes());

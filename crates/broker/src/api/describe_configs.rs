@@ -13,6 +13,7 @@ use ottla_protocol::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult,
     DescribeConfigsSynonym,
 };
+use ottla_registry_service::SchemaRegistry;
 use ottla_telemetry::Telemetry;
 use ottla_types::{ErrorCode, TopicName};
 
@@ -22,6 +23,7 @@ use crate::request::{Reply, RequestContext};
 
 pub(crate) fn handle(
     telemetry: &Arc<Telemetry>,
+    schemas: &SchemaRegistry,
     log_levels: Option<&Arc<dyn LogLevels>>,
     ctx: &RequestContext,
     request: DescribeConfigsRequest,
@@ -48,7 +50,7 @@ pub(crate) fn handle(
     let describe_resource = |resource: &DescribeConfigsResource| {
         // Status pages are large, so a request gets at most one.
         if request.resources.len() == 1
-            && let Some(page) = status::describe(telemetry, ctx, resource)
+            && let Some(page) = status::describe(telemetry, schemas, ctx, resource)
         {
             return Ok(page);
         }

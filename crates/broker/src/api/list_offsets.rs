@@ -20,8 +20,10 @@ use ottla_protocol::list_offsets_request::{
 use ottla_protocol::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
-use ottla_types::{ErrorCode, LeaderEpoch, Offset};
+use ottla_registry_service::{TOPIC as SCHEMAS_TOPIC, is_registry_client};
+use ottla_types::{ErrorCode, LeaderEpoch, Offset, PartitionIndex};
 
+use crate::coordinator_check;
 use crate::error_code::downgrade_error;
 use crate::parts::NodeParts;
 use crate::request::{Reply, RequestContext};
@@ -40,6 +42,32 @@ struct PendingLookup {
 }
 
 pub(crate) fn handle(
+    parts: &Arc<NodeParts>,
+    ctx: &RequestContext,
+    request: ListOffsetsRequest,
+) -> Reply<ListOffsetsResponse> {
+    if !is_registry_client(ctx.client_id_or_empty()) {
+        return respond(parts, ctx, request);
+    }
+
+    let parts = parts.clone();
+    let ctx = ctx.clone();
+    Reply::Later(Box::pin(async move {
+        let partitions = [PartitionIndex(0)];
+        if !coordinator_check::confirm(&parts, SCHEMAS_TOPIC, &partitions, ctx.received).await {
+            let reject = |topic| topic_error(ctx.version, topic, ErrorCode::NotLeaderOrFollower);
+            let topics = request.topics.iter().map(reject).collect();
+            return Reply::Now(ListOffsetsResponse { topics, ..Default::default() });
+        }
+
+        match respond(&parts, &ctx, request) {
+            Reply::Later(wait) => wait.await,
+            ready => ready,
+        }
+    }))
+}
+
+fn respond(
     parts: &Arc<NodeParts>,
     ctx: &RequestContext,
     mut request: ListOffsetsRequest,

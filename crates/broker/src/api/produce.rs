@@ -1,7 +1,7 @@
 //! Produce (0): appends record batches to partitions this broker leads.
 //!
 //! The checks run in the same order as in Kafka: acks, authorization, topic, the batch rules of the request version,
-//! then log validation. With acks=0 there is no response (an error closes the connection). With acks=1 the response is
+//! then schema validation and log validation. With acks=0 there is no response (an error closes the connection). With acks=1 the response is
 //! sent after the write, and with acks=all once the high watermark has passed it. While crash detection
 //! may have deposed this broker without its knowledge, acks=1 waits for the high watermark too.
 
@@ -9,13 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_auth::Operation;
 use ottla_codec::{InlineVec, Str};
 use ottla_log::Admission;
 use ottla_node_context::NodeContext;
-use ottla_partitions::is_internal;
 use ottla_partitions::{
     Acks, AppendResult, ClientBatch, Partition, Rejection, ReplicaManager, RequestWaiter, SyncStart,
 };
+use ottla_partitions::{expected_end_offset, is_internal};
 use ottla_protocol::produce_request::{ProduceRequest, TopicProduceData};
 use ottla_protocol::produce_response::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
@@ -24,10 +25,14 @@ use ottla_protocol::produce_response::{
 use ottla_telemetry::{ExpiredOperation, Telemetry};
 use ottla_types::{ErrorCode, Offset, TopicId, TopicName};
 
+mod order;
+mod schemas;
 mod transaction;
 
 use crate::parts::{NodeParts, broker_endpoints};
 use crate::request::{Reply, RequestContext};
+pub(crate) use order::ProduceOrder;
+use schemas::Validation;
 use transaction::Verification;
 
 /// Client id that Kafka's own tools use to write to internal topics.
@@ -73,6 +78,18 @@ pub(crate) fn handle_pipelined(
             ProduceState::validate_and_queue(parts, ctx, request_index, request, &mut appends)
         })
         .collect();
+    append_all(parts, &mut appends, shares_one_sync, &mut states);
+
+    states.into_iter().map(|state| state.validate_then_reply(parts)).collect()
+}
+
+/// Appends batches, and records each result in the state of its request.
+fn append_all(
+    parts: &NodeParts,
+    appends: &mut [PendingAppend],
+    shares_one_sync: bool,
+    states: &mut [ProduceState],
+) {
     // The sort is stable, so a partition's batches keep their order.
     appends.sort_by_key(|append: &PendingAppend| Arc::as_ptr(&append.partition));
 
@@ -80,10 +97,8 @@ pub(crate) fn handle_pipelined(
     while let Some(run) = runs.next() {
         let is_deferred = shares_one_sync && runs.peek().is_some();
         let sync_start = if is_deferred { SyncStart::WhenAwaited } else { SyncStart::Immediate };
-        append_to_partition(parts, run, sync_start, &mut states);
+        append_to_partition(parts, run, sync_start, states);
     }
-
-    states.into_iter().map(|state| state.verify_then_reply(parts)).collect()
 }
 
 /// A batch waiting to be appended to a partition.
@@ -121,6 +136,8 @@ struct ProduceState {
     pending_acks: InlineVec<PendingAck>,
     failed: Option<ErrorCode>,
     has_null_records: bool,
+    /// Set if the batches must wait for schema validation first.
+    validation: Option<Box<schemas::PendingValidation>>,
     /// Set if the transaction coordinator must verify the partitions first.
     verification: Option<Box<transaction::PendingVerification>>,
 }
@@ -146,6 +163,7 @@ impl ProduceState {
             pending_acks: InlineVec::new(),
             failed: None,
             has_null_records: partitions.any(|partition| partition.records.is_none()),
+            validation: None,
             verification: None,
         };
         if state.has_null_records {
@@ -158,28 +176,53 @@ impl ProduceState {
         let txn_denied =
             !txn_authorized && transaction::has_transactional_batch(&request.topic_data);
 
-        // With a transactional id, the batches are held back until it is clear whether they need verification.
-        let topics = request.topic_data.into_iter();
-        let mut txn_appends = InlineVec::new();
-        let target = if id.is_some() { &mut txn_appends } else { &mut *appends };
-        for topic in topics.filter(|topic| !topic.partition_data.is_empty()) {
+        // The batches are held back until it is clear whether they must wait for validation or verification.
+        let checks_schemas = schemas::is_needed(parts);
+        let mut held = InlineVec::new();
+        let target = if id.is_some() || checks_schemas { &mut held } else { &mut *appends };
+        for topic in request.topic_data.into_iter().filter(|topic| !topic.partition_data.is_empty())
+        {
             state.validate_and_queue_topic(parts, ctx, txn_denied, topic, target);
         }
 
-        if let Some(id) = id {
-            match transaction::begin_verification(
-                &parts.node,
-                &parts.coordinators,
-                ctx.version,
-                &id,
-                txn_appends,
-            ) {
-                Verification::NotNeeded(txn_appends) => appends.extend(txn_appends),
-                Verification::Pending(verification) => state.verification = Some(verification),
+        if checks_schemas {
+            match schemas::begin_validation(parts, &mut state, held, id.as_ref()) {
+                Validation::Done(valid) => held = valid,
+                Validation::Pending(validation) => {
+                    state.validation = Some(validation);
+                    return state;
+                }
             }
         }
 
+        if !held.is_empty() {
+            appends.extend(state.admit_or_verify(parts, id.as_ref(), held));
+        }
         state
+    }
+
+    /// Returns the batches if they can be appended now. Otherwise queues them for the verification of their transaction.
+    fn admit_or_verify(
+        &mut self,
+        parts: &NodeParts,
+        transactional_id: Option<&Str>,
+        appends: InlineVec<PendingAppend>,
+    ) -> InlineVec<PendingAppend> {
+        let Some(id) = transactional_id else { return appends };
+
+        match transaction::begin_verification(
+            &parts.node,
+            &parts.coordinators,
+            self.version,
+            id,
+            appends,
+        ) {
+            Verification::NotNeeded(appends) => appends,
+            Verification::Pending(verification) => {
+                self.verification = Some(verification);
+                InlineVec::new()
+            }
+        }
     }
 
     fn validate_and_queue_topic(
@@ -208,7 +251,16 @@ impl ProduceState {
             if is_internal(partition.topic()) && ctx.client_id_or_empty() != ADMIN_CLIENT {
                 return Err(ErrorCode::InvalidTopicException.into());
             }
-            Ok((partition, client_batch(ctx, acks, records)?))
+
+            let batch = client_batch(ctx, acks, records)?;
+            // Only the brokers' registries may append conditionally.
+            if partition.topic().as_str() == ottla_registry_service::TOPIC
+                && expected_end_offset(&batch.records).is_some()
+                && !ctx.permissions.allows_on_cluster(Operation::ClusterAction)
+            {
+                return Err(ErrorCode::ClusterAuthorizationFailed.into());
+            }
+            Ok((partition, batch))
         };
 
         let mut entries = InlineVec::with_capacity(topic.partition_data.len());
@@ -259,6 +311,17 @@ impl ProduceState {
         set_error(entry, rejection);
     }
 
+    fn reject_append(&mut self, parts: &NodeParts, append: &PendingAppend, rejection: Rejection) {
+        let size = append.batch.records.len();
+        self.record_result(
+            &parts.replicas,
+            &append.partition,
+            append.position,
+            size,
+            Err(rejection),
+        );
+    }
+
     /// Writes the result of one partition into the response.
     fn record_result(
         &mut self,
@@ -306,6 +369,23 @@ impl ProduceState {
         if let Some(slot) = result_at(&mut self.response, position) {
             *slot = entry;
         }
+    }
+
+    fn validate_then_reply(mut self, parts: &Arc<NodeParts>) -> Reply<ProduceResponse> {
+        let Some(validation) = self.validation.take() else { return self.verify_then_reply(parts) };
+        let is_unacknowledged = self.acks == Some(Acks::None);
+
+        let parts = parts.clone();
+        let reply = Reply::Later(Box::pin(async move {
+            validation.validate_and_append(&parts, &mut self).await;
+            match self.verify_then_reply(&parts) {
+                Reply::Later(wait) => wait.await,
+                ready => ready,
+            }
+        }));
+
+        // With acks=0, a producer may disconnect as soon as it has sent its last request.
+        if is_unacknowledged { reply.complete_on_drop() } else { reply }
     }
 
     fn verify_then_reply(mut self, parts: &Arc<NodeParts>) -> Reply<ProduceResponse> {

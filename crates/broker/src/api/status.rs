@@ -8,6 +8,7 @@ use ottla_codec::Str;
 use ottla_metadata::ConfigKind;
 use ottla_protocol::describe_configs_request::DescribeConfigsResource;
 use ottla_protocol::describe_configs_response::DescribeConfigsResourceResult;
+use ottla_registry_service::SchemaRegistry;
 use ottla_telemetry::Telemetry;
 
 use crate::request::RequestContext;
@@ -19,6 +20,7 @@ const PART_MAX: usize = i16::MAX as usize;
 /// DescribeConfigs on the resource.
 pub(super) fn describe(
     telemetry: &Telemetry,
+    schemas: &SchemaRegistry,
     ctx: &RequestContext,
     resource: &DescribeConfigsResource,
 ) -> Option<Vec<DescribeConfigsResourceResult>> {
@@ -46,6 +48,7 @@ pub(super) fn describe(
         (_, "metadata.space") => telemetry.metadata_space_status(),
         (_, "problems") => telemetry.problems_status(),
         (_, "quotas") => telemetry.quotas_status(),
+        (_, "schema.registry") => schemas.url().into(),
         (_, "strays") => telemetry.strays_status(),
         (_, "traffic") => telemetry.traffic_status(),
         _ => return None,

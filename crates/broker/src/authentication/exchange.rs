@@ -3,12 +3,12 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use ottla_auth::{
-    JaasModule, MIN_SCRAM_ITERATIONS, NonceBytes, OAuthError, OAuthMessage, PlainError,
+    JaasModule, MIN_SCRAM_ITERATIONS, NonceBytes, OAuthError, OAuthMessage, OAuthToken, PlainError,
     PlainMessage, Principal, ScramChallenge, ScramCredential, ScramDecoy, ScramError,
     ScramMechanism, ScramServer, UnsecuredTokens,
 };
 use ottla_metadata::{ClusterImage, TokenKey};
-use ottla_types::WallTime;
+use ottla_types::{Secret, WallTime};
 
 use super::Issuer;
 use super::kerberos::{GssapiState, GssapiStep, KerberosAcceptor};
@@ -242,7 +242,7 @@ fn scram_first_step(
 }
 
 /// Looks up a user's credential in the metadata.
-fn stored_credential(
+pub(super) fn stored_credential(
     mechanism: ScramMechanism,
     user: &str,
     image: &ClusterImage,
@@ -255,15 +255,23 @@ fn verify_oauth_token(
     context: &ExchangeContext<'_>,
 ) -> Result<AuthenticatedUser, OAuthError> {
     let message = OAuthMessage::parse(message)?;
-    let token = match (context.issuer, context.modules.first()) {
-        (Some(issuer), _) => issuer.validate_token(message.token.expose(), context.now)?,
-        (None, Some(module)) => {
-            UnsecuredTokens::from_module(module)?.check(message.token.expose(), context.now)?
-        }
-        (None, None) => UnsecuredTokens::default().check(message.token.expose(), context.now)?,
-    };
+    let token = check_bearer_token(&message.token, context.issuer, context.modules, context.now)?;
     message.check_user(&token)?;
     Ok(AuthenticatedUser { expires: Some(token.expires), ..AuthenticatedUser::user(&token.user) })
+}
+
+/// Checks a token with the listener's identity provider or, without one, as an unsecured token.
+pub(super) fn check_bearer_token(
+    token: &Secret,
+    issuer: Option<&Issuer>,
+    modules: &[JaasModule],
+    now: WallTime,
+) -> Result<OAuthToken, OAuthError> {
+    match (issuer, modules.first()) {
+        (Some(issuer), _) => issuer.validate_token(token.expose(), now),
+        (None, Some(module)) => UnsecuredTokens::from_module(module)?.check(token.expose(), now),
+        (None, None) => UnsecuredTokens::default().check(token.expose(), now),
+    }
 }
 
 /// The SCRAM credential of a delegation token, whose password is its base64-encoded HMAC. The client authenticates as

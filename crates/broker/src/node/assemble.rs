@@ -17,6 +17,7 @@ use ottla_metadata_service::quorum::{
 use ottla_net::{BoundListener, LimitsHandle, WorkerShards};
 use ottla_node_context::{ControllerView, Forwarder, NodeContext};
 use ottla_partitions::{ConfiguredDirectory, HostInfo, ReplicaManager};
+use ottla_registry_service::SchemaRegistry;
 use ottla_telemetry::{RequestStats, Telemetry};
 use ottla_tiering::{RemoteStore, TieredStorage};
 use parking_lot::Mutex;
@@ -117,6 +118,7 @@ pub(super) fn assemble(
         certificates: ArcSwap::from_pointee(certificates),
         listeners_changed: tokio::sync::Notify::new(),
         topic_creation: Arc::new(AutoTopicCreator::new(node.clone(), forwarder.clone())),
+        schemas: SchemaRegistry::new(node.clone(), forwarder.clone()),
         forwarder,
         disk_reads: replicas.directories.new_page_cache_loader(),
         replicas,

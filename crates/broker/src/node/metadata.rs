@@ -281,6 +281,7 @@ pub(super) fn apply_image(parts: &NodeParts, last: &ClusterImage, image: &Shared
         parts.authorization.apply(settings);
 
         if applies_to_partitions && node.is_broker() {
+            parts.schemas.apply(&delta, image);
             parts.replicas.apply_metadata(&delta, image);
             parts.coordinators.apply(&delta, image);
         }

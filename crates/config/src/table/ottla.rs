@@ -118,6 +118,20 @@ pub(super) const KEYS: &[Key] = &[
     string("ottla.produce.validation").default_to("header").one_of(&["header", "records"])
         .doc("Validates batch headers, CRCs and timestamps (header) or every record (records, implied by compaction \
              and recompression)."),
+    string("ottla.schema.registry.listener").default_to("none").check(Check::HttpListener)
+        .doc("The address at which the broker serves the schema registry. Without a config file, it is 127.0.0.1:8081 \
+             if that is free."),
+    string("ottla.schema.registry.security.listener.name").default_null()
+        .doc("The Kafka listener whose certificate and users the schema registry uses. By default, one that \
+             authenticates, if any does."),
+    int("ottla.schema.registry.replication.factor").default_null().between(1, 32_767)
+        .doc("The replication factor with which _schemas is created. If not set, offsets.topic.replication.factor."),
+    boolean("ottla.schema.registry.reject.warnings").default_to("false")
+        .doc("Whether the schema registry rejects compatible changes that silently alter values, such as another \
+             decimal scale."),
+    long("ottla.schema.registry.max.bytes").default_to("268435456").at_least(0)
+        .doc("The total size of all schemas above which the schema registry rejects new ones. Brokers keep them in \
+             memory."),
     long("ottla.scrub.bytes.per.second").default_to("4194304").at_least(0).cluster_wide()
         .doc("The rate, in bytes per second, of background verification of closed segments; 0 disables scrubbing."),
     long("ottla.scrub.interval.ms").default_to("604800000").at_least(1).cluster_wide()

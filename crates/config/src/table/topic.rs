@@ -3,6 +3,7 @@
 //! Data only: names, types, defaults and bounds match Apache Kafka 4.4; descriptions and support status are Ottla's.
 
 use crate::key::{Check, Key, boolean, double, hours, int, list, long, minutes, same_unit, string};
+use crate::schema_validation::STRATEGY_NAMES;
 
 #[rustfmt::skip] // keep one entry per key
 pub(super) const KEYS: &[Key] = &[
@@ -23,6 +24,14 @@ pub(super) const KEYS: &[Key] = &[
     int("compression.zstd.level").default_to("3").between(-131_072, 22)
         .inherits_from(&[same_unit("compression.zstd.level")])
         .doc("The level at which compression.type=zstd compresses produced batches that are not already zstd."),
+    boolean("confluent.key.schema.validation").default_to("false").internal()
+        .doc("Whether produced keys must have the id of a schema that is registered under the topic's subject."),
+    string("confluent.key.subject.name.strategy").default_to("TopicNameStrategy").one_of(STRATEGY_NAMES).internal()
+        .doc("How the subject of a validated key follows from the topic and the schema."),
+    boolean("confluent.value.schema.validation").default_to("false").internal()
+        .doc("Whether produced values must have the id of a schema that is registered under the topic's subject."),
+    string("confluent.value.subject.name.strategy").default_to("TopicNameStrategy").one_of(STRATEGY_NAMES).internal()
+        .doc("How the subject of a validated value follows from the topic and the schema."),
     long("delete.retention.ms").default_to("86400000").at_least(0)
         .inherits_from(&[same_unit("log.cleaner.delete.retention.ms")])
         .doc("How long after its first compaction a tombstone expires. The next compaction of the log then removes \
@@ -85,11 +94,25 @@ pub(super) const KEYS: &[Key] = &[
         .inherits_from(&[same_unit("ottla.durability")])
         .doc("When an acks=all write is acknowledged: once it is on disk (fsync), or once it is in the page cache, as \
              in Kafka (os)."),
+    boolean("ottla.schema.registry.managed").default_to("false").internal()
+        .doc("Set on _schemas by the schema registry or `ottla schema take-over`: only this cluster's registry writes it."),
+    string("ottla.schema.validation.action").default_to("reject").one_of(&["reject", "count"]).internal()
+        .doc("Whether a batch with a record that fails schema validation is rejected, or the record is only counted."),
+    string("ottla.schema.validation.level").default_to("id").one_of(&["id", "payload"]).internal()
+        .doc("Whether schema validation checks only the schema id, or also that the payload matches that schema."),
     string("ottla.tier.source").default_null().internal()
         .doc("Set by `ottla tier restore`: the directories in the bucket from which this read-only topic imports segments."),
     boolean("preallocate").default_to("false").inherits_from(&[same_unit("log.preallocate")])
         .doc("Whether to zero-fill segments ahead of appends, 1 MiB at a time. This makes fsync cheaper but can \
              double the bytes written."),
+    boolean("redpanda.key.schema.id.validation").default_to("false").internal()
+        .doc("A synonym of confluent.key.schema.validation."),
+    string("redpanda.key.subject.name.strategy").default_to("TopicNameStrategy").one_of(STRATEGY_NAMES).internal()
+        .doc("A synonym of confluent.key.subject.name.strategy."),
+    boolean("redpanda.value.schema.id.validation").default_to("false").internal()
+        .doc("A synonym of confluent.value.schema.validation."),
+    string("redpanda.value.subject.name.strategy").default_to("TopicNameStrategy").one_of(STRATEGY_NAMES).internal()
+        .doc("A synonym of confluent.value.subject.name.strategy."),
     long("remote.copy.lag.bytes").default_to("-1").at_least(-1).inherits_from(&[same_unit("log.remote.copy.lag.bytes")])
         .doc("The newer bytes at which a segment is copied, even before remote.copy.lag.ms; -1 uses local.retention.bytes."),
     long("remote.copy.lag.ms").default_to("0").at_least(-1).inherits_from(&[same_unit("log.remote.copy.lag.ms")])

@@ -255,6 +255,7 @@ impl ControllerOperation<'_> {
             return Err(error);
         }
 
+        self.check_schemas_topic_configs(resource, &merged)?;
         if newly_created { Ok(()) } else { self.check_resource_exists(resource) }
     }
 

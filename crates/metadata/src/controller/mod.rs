@@ -24,6 +24,7 @@ mod reassign;
 mod recovery;
 mod request;
 mod rng;
+mod schemas_topic;
 mod scram;
 mod session;
 mod snapshots;

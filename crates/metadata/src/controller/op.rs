@@ -168,5 +168,6 @@ impl ControllerOperation<'_> {
     pub(super) fn unclean_election_enabled(&self, topic: &str) -> bool {
         let text = self.topic_config(topic, "unclean.leader.election.enable");
         text.is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
+            && !self.is_managed_schemas_topic(topic)
     }
 }

@@ -193,6 +193,10 @@ impl ControllerOperation<'_> {
             return Err(ApiError::new(ErrorCode::ElectionNotNeeded, text));
         }
 
+        if election == Election::Unclean {
+            self.protect_schemas_topic(name, "have an unclean leader election")?;
+        }
+
         // Prefer the longest reported log, unless there is an eligible replica and an active one has yet to report.
         let can_compare_logs = election == Election::Unclean
             && (!state.has_eligible_replica()

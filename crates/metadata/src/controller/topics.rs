@@ -17,6 +17,7 @@ use super::request::{
     ApiError, ConfigOp, CreatePartitions, CreateTopics, CreatedTopic, DeletedTopic, MorePartitions,
     NewTopic, NewTopicInfo, Outcome, Response, TopicSelector,
 };
+use super::schemas_topic::check_schemas_partitions;
 use crate::generated::{RemoveTopicRecord, TopicRecord};
 use crate::image::{ConfigResource, LeaderRecovery, PartitionState};
 
@@ -109,6 +110,7 @@ impl ControllerOperation<'_> {
             self.incremental_alter_records(&resource, &ops, ConfigOrigin::Creation)?;
 
         let states = self.new_partitions(topic)?;
+        check_schemas_partitions(&configs, states.len())?;
         self.allowance.charge(states.len())?;
 
         let id = TopicId(self.rng.uuid());
@@ -421,7 +423,12 @@ impl ControllerOperation<'_> {
     }
 
     fn remove_topic(&mut self, id: TopicId) -> Outcome {
-        let partitions = self.image.topic_by_id(id).map_or(0, |topic| topic.partitions.len());
+        let topic = self.image.topic_by_id(id);
+        if let Some(topic) = topic {
+            self.protect_schemas_topic(&topic.name, "be deleted")?;
+        }
+
+        let partitions = topic.map_or(0, |topic| topic.partitions.len());
         self.allowance.charge(partitions)?;
         self.push_v0(RemoveTopicRecord { topic_id: id.0 });
         Ok(())
@@ -453,6 +460,7 @@ impl ControllerOperation<'_> {
         let Some(topic) = self.image.topic(&request.name).cloned() else {
             return Err(ErrorCode::UnknownTopicOrPartition.into());
         };
+        self.protect_schemas_topic(&request.name, "get more partitions")?;
 
         let current = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         let invalid_count = |text: String| ApiError::new(ErrorCode::InvalidPartitions, text);

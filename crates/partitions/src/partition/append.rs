@@ -94,11 +94,19 @@ pub enum SyncStart {
 
 /// Whether an append may use only free disk space, or the directory's reserve too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum SpacePolicy {
+pub(super) enum SpacePolicy {
     Free,
     /// Free space plus part of the directory's reserve: consumers need offset commits and transaction markers to make
     /// progress.
     Reserved,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct AppendOptions {
+    pub(super) space: SpacePolicy,
+    pub(super) sync_start: SyncStart,
+    /// If set, nothing is appended unless the log ends at this offset.
+    pub(super) expected_end: Option<Offset>,
 }
 
 /// The batches of one append, after the `min.insync.replicas` check.
@@ -127,6 +135,9 @@ impl<S: Storage> Partition<S> {
         if config.is_read_only() {
             return batches.map(|_| Err(read_only_rejection())).collect();
         }
+        if config.is_managed_by_registry {
+            return batches.map(|batch| self.append_conditionally(batch, &config, now)).collect();
+        }
         if config.tiering.is_some()
             && let Err(code) = self.abort_ownerless_transactions(now)
         {
@@ -137,11 +148,15 @@ impl<S: Storage> Partition<S> {
         // Brokers write this topic with Produce requests.
         let is_tier_metadata = self.topic().as_str() == ottla_tier::METADATA_TOPIC;
         let space = if is_tier_metadata { SpacePolicy::Reserved } else { SpacePolicy::Free };
-        self.append(prepared.collect(), space, sync_start, now)
+        self.append(
+            prepared.collect(),
+            AppendOptions { space, sync_start, expected_end: None },
+            now,
+        )
     }
 
     /// Validates a client's batch, and aborts a hanging transaction of its producer.
-    fn prepare_client_batch(
+    pub(super) fn prepare_client_batch(
         self: &Arc<Self>,
         batch: ClientBatch,
         config: &PartitionConfig,
@@ -238,23 +253,25 @@ impl<S: Storage> Partition<S> {
             .prepare(batch.records, batch.origin, now)
             .map_err(|error| error_code::append_rejection(&error))?
             .with_admission(batch.admission);
-        let mut results = self.append(
-            InlineVec::from_buf([Ok((prepared, Acks::All))]),
-            SpacePolicy::Reserved,
-            SyncStart::Immediate,
-            now,
-        );
+        let options = AppendOptions {
+            space: SpacePolicy::Reserved,
+            sync_start: SyncStart::Immediate,
+            expected_end: None,
+        };
+        let mut results =
+            self.append(InlineVec::from_buf([Ok((prepared, Acks::All))]), options, now);
         results.pop().unwrap_or_else(|| Err(ErrorCode::UnknownServerError.into()))
     }
 
     /// Appends prepared batches and returns one result per batch. A batch that is already rejected keeps its error.
-    fn append(
+    pub(super) fn append(
         self: &Arc<Self>,
         batches: InlineVec<Result<(PreparedAppend, Acks), Rejection>>,
-        space: SpacePolicy,
-        sync_start: SyncStart,
+        options: AppendOptions,
         now: WallTime,
     ) -> InlineVec<Result<AppendResult, Rejection>> {
+        let AppendOptions { space, sync_start, expected_end } = options;
+
         // A write to a hung disk would block another thread.
         if self.is_hung() {
             return reject_all(batches, ErrorCode::KafkaStorageError);
@@ -273,6 +290,10 @@ impl<S: Storage> Partition<S> {
             self.check_batches(replica, batches);
 
         let old_end = replica.log().end_offset();
+        if expected_end.is_some_and(|expected| expected != old_end) && replica.leader().is_some() {
+            return reject_all(checks, ErrorCode::OffsetOutOfRange);
+        }
+
         let Some((outcomes, changes)) = self.append_as_leader(replica, &admitted, space, full, now)
         else {
             return reject_all(checks, ErrorCode::NotLeaderOrFollower);

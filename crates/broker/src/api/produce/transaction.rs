@@ -142,14 +142,7 @@ impl PendingVerification {
         }
 
         for (append, rejection) in rejected {
-            let size = append.batch.records.len();
-            state.record_result(
-                &parts.replicas,
-                &append.partition,
-                append.position,
-                size,
-                Err(rejection),
-            );
+            state.reject_append(parts, &append, rejection);
         }
     }
 

@@ -1,0 +1,229 @@
+//! Executes requests on a state that is recent enough, and commits their records.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_config::RegistryConfig;
+use ottla_registry::{
+    ApiError, Operation, Outcome, Request, RequestKind, Resource, Settings, TOPIC, execute,
+};
+use serde_json::json;
+
+use crate::Caller;
+use crate::context::Context;
+use crate::service::is_managed;
+use crate::topic::{AppendError, Appended, Snapshot};
+
+/// Below the timeouts of Confluent's clients, so that they get the reason.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The longest pause after losing a race with another broker.
+const JITTER_MICROS_MAX: u64 = 5_000;
+
+/// Error codes of the API. The first three digits are the HTTP status.
+pub(crate) mod code {
+    pub(crate) const UNAUTHENTICATED: u32 = 40101;
+    pub(crate) const DENIED: u32 = 40301;
+    pub(crate) const NOT_PERMITTED_IN_MODE: u32 = 42205;
+    pub(crate) const TOO_LARGE: u32 = 42209;
+    pub(crate) const STORE_ERROR: u32 = 50001;
+    pub(crate) const TIMED_OUT: u32 = 50002;
+    pub(crate) const UNAVAILABLE: u32 = 50301;
+}
+
+pub(crate) struct Api {
+    context: Arc<Context>,
+    settings: Settings,
+    replication_factor: u32,
+}
+
+/// A request and its sender.
+#[derive(Clone)]
+pub(crate) struct Call {
+    pub(crate) request: Arc<Request>,
+    pub(crate) caller: Arc<dyn Caller>,
+}
+
+impl Api {
+    pub(crate) fn new(context: Arc<Context>, config: &RegistryConfig) -> Self {
+        let mut settings = Settings::default();
+        settings.rejects_warnings = config.rejects_warnings;
+        settings.text_bytes_max = usize::try_from(config.text_bytes_max).unwrap_or(usize::MAX);
+
+        Self { context, settings, replication_factor: config.replication_factor }
+    }
+
+    /// A write must not be cancelled, or it could take effect without a line in the audit log.
+    pub(crate) async fn handle(&self, call: &Call) -> Result<Outcome, ApiError> {
+        let latest = self.context.topic.snapshot();
+
+        match call.request.kind() {
+            RequestKind::Static => self.execute(call, latest).await,
+            RequestKind::ById => match self.execute(call, latest).await {
+                Ok(outcome) => Ok(outcome),
+                Err(_) => Ok(self.execute_on_current(call).await?.1),
+            },
+            RequestKind::Write => self.write(call).await,
+            _ => Ok(self.execute_on_current(call).await?.1),
+        }
+    }
+
+    /// The response to `GET /ottla/status`.
+    pub(crate) async fn status(&self, caller: &dyn Caller) -> Result<String, ApiError> {
+        if !caller.require(Operation::DescribeConfigs, Resource::Cluster) {
+            return Err(ApiError::new(
+                code::DENIED,
+                "the status needs DescribeConfigs on the cluster",
+            ));
+        }
+
+        let topic = &self.context.topic;
+        let problem = topic.catch_up().await.err();
+        let snapshot = topic.snapshot();
+        // The registry will create a missing topic itself.
+        let is_managed = snapshot.topic.is_none() || is_managed(&self.context.node.image.load());
+
+        let describe = move || {
+            let stats = snapshot.state.stats();
+            json!({
+                "managed": is_managed,
+                "current": problem.is_none(),
+                "offset": snapshot.end.0,
+                "subjects": stats.subjects,
+                "versions": stats.versions,
+                "unreadable_records": stats.unreadable_records,
+                "takeover_obstacles": snapshot.state.takeover_obstacles(),
+                "handback_warnings": snapshot.state.handback_warnings(),
+                "problem": problem,
+            })
+            .to_string()
+        };
+        self.context.readers.run(describe).await.ok_or_else(internal_error)
+    }
+
+    async fn write(&self, call: &Call) -> Result<Outcome, ApiError> {
+        let Context { node, topic, .. } = &*self.context;
+        let deadline = node.clock.now().after(WRITE_TIMEOUT);
+        let mut turn = None;
+
+        while node.clock.now() < deadline {
+            let (snapshot, mut outcome) = self.execute_on_current(call).await?;
+            if outcome.records.is_empty() {
+                return Ok(outcome);
+            }
+
+            // Most registrations change nothing, so only the others queue up.
+            if turn.is_none() {
+                let waiting =
+                    tokio::time::timeout(node.clock.time_until(deadline), topic.write_turn.lock());
+                let Ok(guard) = waiting.await else { break };
+                turn = Some(guard);
+                if !Arc::ptr_eq(&snapshot, &topic.snapshot()) {
+                    continue;
+                }
+            }
+
+            if snapshot.topic.is_none() {
+                let created = topic.create(self.replication_factor).await;
+                created.map_err(|problem| ApiError::new(code::STORE_ERROR, problem))?;
+                continue;
+            }
+            if !is_managed(&node.image.load()) {
+                return Err(read_only_error());
+            }
+
+            let records = std::mem::take(&mut outcome.records);
+            if topic.append(&snapshot, records, deadline).await? == Appended::Committed {
+                outcome.audit.iter().for_each(|change| call.caller.log_change(change));
+                return Ok(outcome);
+            }
+
+            let jitter = u64::from_be_bytes(ottla_sys::random_bytes()) % JITTER_MICROS_MAX;
+            tokio::time::sleep(Duration::from_micros(jitter)).await;
+        }
+
+        Err(ApiError::new(
+            code::TIMED_OUT,
+            "timed out waiting for other writes; nothing was changed",
+        ))
+    }
+
+    /// Executes a request on a state that includes all acknowledged writes. During an outage, the last state serves
+    /// the results that are useful even if they are stale.
+    async fn execute_on_current(&self, call: &Call) -> Result<(Arc<Snapshot>, Outcome), ApiError> {
+        let topic = &self.context.topic;
+        let problem = match topic.catch_up().await {
+            Ok(current) => return Ok((current.clone(), self.execute(call, current).await?)),
+            Err(problem) => problem,
+        };
+
+        let unavailable = ApiError::new(
+            code::UNAVAILABLE,
+            format!("the schema registry is unavailable: {problem}"),
+        );
+        let stale = topic.snapshot();
+        if !stale.is_loaded {
+            return Err(unavailable);
+        }
+
+        match self.execute(call, stale.clone()).await {
+            // The condition of the append proves that the state was current.
+            Ok(outcome) if !outcome.records.is_empty() => Ok((stale, outcome)),
+            Ok(outcome) if tolerates_stale_state(&call.request) => Ok((stale, outcome)),
+            Err(error) if error.code() == code::DENIED => Err(error),
+            _ => Err(unavailable),
+        }
+    }
+
+    async fn execute(&self, call: &Call, snapshot: Arc<Snapshot>) -> Result<Outcome, ApiError> {
+        let context = self.context.clone();
+        let settings = self.settings.clone();
+        let Call { request, caller } = call.clone();
+        let work = move || execute(&snapshot.state, &context.cache, &settings, &*caller, &request);
+
+        let pool = match (call.request.may_parse_schemas(), call.request.kind()) {
+            (true, _) => &self.context.parsers,
+            (false, RequestKind::Static | RequestKind::ById) => return work(),
+            (false, _) => &self.context.readers,
+        };
+        pool.run(work).await.unwrap_or_else(|| Err(internal_error()))
+    }
+}
+
+/// Producers must be able to start with a schema that is already registered. A verdict on compatibility, or the
+/// success of another write that changes nothing, could be wrong.
+fn tolerates_stale_state(request: &Request) -> bool {
+    match request.kind() {
+        RequestKind::Write => request.name() == "register",
+        _ => request.name() != "check_compatibility",
+    }
+}
+
+fn read_only_error() -> ApiError {
+    let message = format!(
+        "this registry is read-only, because it does not manage {TOPIC}: stop any other registry that uses the \
+         topic, and run `ottla schema take-over`"
+    );
+    ApiError::new(code::NOT_PERMITTED_IN_MODE, message)
+}
+
+pub(crate) fn internal_error() -> ApiError {
+    ApiError::new(code::STORE_ERROR, "the request has failed unexpectedly; see the broker's log")
+}
+
+impl From<AppendError> for ApiError {
+    fn from(error: AppendError) -> Self {
+        match error {
+            AppendError::TooLarge => Self::new(
+                code::TOO_LARGE,
+                format!("the change exceeds max.message.bytes of {TOPIC}"),
+            ),
+            AppendError::Rejected(problem) => {
+                Self::new(code::STORE_ERROR, format!("nothing was changed: {problem}"))
+            }
+            AppendError::TimedOut(problem) => Self::new(
+                code::TIMED_OUT,
+                format!("timed out, and the change may still take effect: {problem}"),
+            ),
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! Validates produced batches against the schemas of their topic.
+
+mod framing;
+mod records;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_config::SchemaValidationConfig;
+use ottla_metrics::{Definition, label, table};
+use ottla_partitions::Rejection;
+use ottla_registry::State;
+use ottla_types::{ErrorCode, MonoTime};
+
+use self::records::{BatchCheck, Freshness, Rules, Verdict};
+use crate::context::Context;
+
+/// Below the default timeouts of producers, so that they get the error and retry.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Validates the batches of one topic.
+pub struct TopicValidator {
+    context: Arc<Context>,
+    rules: Rules,
+}
+
+impl std::fmt::Debug for TopicValidator {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("TopicValidator").field(&self.rules.topic).finish()
+    }
+}
+
+impl TopicValidator {
+    pub(crate) fn new(context: Arc<Context>, topic: &str, config: SchemaValidationConfig) -> Self {
+        Self { context, rules: Rules::new(topic, config) }
+    }
+
+    /// Validates a batch on this thread if that needs only known ids. Returns `None` if it needs [`Self::validate`].
+    pub fn try_validate(&self, batch: &Bytes) -> Option<Result<(), Rejection>> {
+        if self.rules.needs_schemas() {
+            return None;
+        }
+
+        let snapshot = self.context.topic.snapshot();
+        match self.check(batch, &snapshot.state, Freshness::MaybeStale, None) {
+            Verdict::UnknownId => None,
+            verdict => Some(self.conclude(verdict)),
+        }
+    }
+
+    /// Validates a batch on the registry's threads, and reads `_schemas` to its end if an id is unknown.
+    ///
+    /// # Errors
+    /// Returns `INVALID_RECORD` with the invalid records, or a retriable error if the registry is unavailable.
+    pub async fn validate(self: Arc<Self>, batch: Bytes) -> Result<(), Rejection> {
+        let deadline = self.context.node.clock.now().after(TIMEOUT);
+        let topic = &self.context.topic;
+
+        let checked = async {
+            let known = topic.snapshot().state.clone();
+            match self.check_on_worker(batch.clone(), known, Freshness::MaybeStale, deadline).await
+            {
+                Verdict::UnknownId => {}
+                verdict => return verdict,
+            }
+
+            match topic.catch_up().await {
+                Ok(current) => {
+                    let state = current.state.clone();
+                    self.check_on_worker(batch, state, Freshness::Current, deadline).await
+                }
+                Err(problem) => Verdict::Unchecked(problem),
+            }
+        };
+
+        let verdict = tokio::time::timeout(TIMEOUT, checked).await;
+        self.conclude(verdict.unwrap_or_else(|_| Verdict::timed_out()))
+    }
+
+    async fn check_on_worker(
+        self: &Arc<Self>,
+        batch: Bytes,
+        state: State,
+        freshness: Freshness,
+        deadline: MonoTime,
+    ) -> Verdict {
+        let validator = self.clone();
+        let work = move || validator.check(&batch, &state, freshness, Some(deadline));
+
+        let verdict = self.context.validators.run(work).await;
+        verdict.unwrap_or_else(|| Verdict::Unchecked("validation was aborted".to_owned()))
+    }
+
+    fn check(
+        &self,
+        batch: &Bytes,
+        state: &State,
+        freshness: Freshness,
+        deadline: Option<MonoTime>,
+    ) -> Verdict {
+        let clock = self.context.node.clock;
+        let check = BatchCheck { rules: &self.rules, state, cache: &self.context.cache, freshness };
+
+        check.run(batch, &|| deadline.is_some_and(|deadline| clock.now() > deadline))
+    }
+
+    /// Counts a failure, and returns it unless the topic only counts.
+    fn conclude(&self, verdict: Verdict) -> Result<(), Rejection> {
+        let rejection = match verdict {
+            Verdict::Valid => return Ok(()),
+            Verdict::Malformed(rejection) => {
+                self.count(&table::SCHEMA_INVALID_RECORDS, 1);
+                rejection
+            }
+            Verdict::Invalid { count, errors } => {
+                self.count(&table::SCHEMA_INVALID_RECORDS, count);
+                invalid_records(errors)
+            }
+            Verdict::Unchecked(problem) => {
+                self.count(&table::SCHEMA_UNCHECKED_BATCHES, 1);
+                unchecked_batch(&problem)
+            }
+            Verdict::UnknownId => unreachable!("a current state has no unknown ids"),
+        };
+
+        if self.rules.config.rejects { Err(rejection) } else { Ok(()) }
+    }
+
+    fn count(&self, metric: &'static Definition, amount: u64) {
+        let labels = label::Topic { topic: self.rules.topic.as_str() };
+        self.context.node.metrics.counter(metric, &labels.pairs()).add(amount);
+    }
+}
+
+fn invalid_records(errors: Vec<(i32, String)>) -> Rejection {
+    let first =
+        errors.first().map(|(index, reason)| format!("record {index} of the batch: {reason}"));
+    let message = format!("schema validation failed for {}", first.unwrap_or_default());
+
+    let mut rejection = Rejection::with_message(ErrorCode::InvalidRecord, message);
+    rejection.record_errors = errors;
+    rejection
+}
+
+/// All clients retry this error, and know that nothing was written.
+fn unchecked_batch(problem: &str) -> Rejection {
+    let message = format!("failed to validate the records' schemas: {problem}");
+    Rejection::with_message(ErrorCode::NotEnoughReplicas, message)
+}
