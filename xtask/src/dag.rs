@@ -105,6 +105,7 @@ const RESTRICTED: &[(&str, &[&str], &str)] = &[
             "registry-service",
             "broker",
             "cli-support",
+            "transcoder",
             "admin",
             "load",
             "kafka-tools",

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use ottla_client::{BrokerError, ClientError};
+use ottla_transcoder::RegistryError;
 use ottla_types::ErrorCode;
 use ottla_types::format_with_causes;
 use serde::Serialize;
@@ -138,6 +139,38 @@ fn units_hint(error: &ClientError) -> Option<String> {
 impl From<BrokerError> for Failure {
     fn from(rejection: BrokerError) -> Self {
         Self::from(ClientError::from(rejection))
+    }
+}
+
+impl From<RegistryError> for Failure {
+    fn from(error: RegistryError) -> Self {
+        let exit = match &error {
+            RegistryError::Discovery(cause) => Self::from(&**cause).exit,
+            RegistryError::Invalid(_) | RegistryError::Missing(_) => Exit::Usage,
+            RegistryError::Unreachable { .. } => Exit::Connection,
+            _ => match error.status() {
+                Some(401 | 403) => Exit::Denied,
+                Some(404) => Exit::NotFound,
+                Some(409) => Exit::Conflict,
+                _ => Exit::Failed,
+            },
+        };
+
+        Self { exit, message: error.to_string(), hint: registry_hint(&error).map(str::to_owned) }
+    }
+}
+
+fn registry_hint(error: &RegistryError) -> Option<&'static str> {
+    match error {
+        RegistryError::Missing(_) | RegistryError::Discovery(_) => Some(
+            "Name a registry with --registry URL or the client config schema.registry.url. A broker serves one if \
+             ottla.schema.registry.listener is set.",
+        ),
+        _ if error.status() == Some(401) => Some(
+            "Set the client config basic.auth.user.info=USER:PASSWORD or bearer.auth.token, or reuse the SASL \
+             password with basic.auth.credentials.source=SASL_INHERIT.",
+        ),
+        _ => None,
     }
 }
 

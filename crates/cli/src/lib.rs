@@ -24,6 +24,7 @@ mod escape;
 mod format;
 mod http;
 mod output;
+mod registry_args;
 mod run;
 mod spellings;
 mod table;

@@ -12,7 +12,8 @@ use crate::units::parse_key_value;
 /// All supported keys, with both Java's and librdkafka's names.
 pub(crate) fn all() -> impl Iterator<Item = &'static str> {
     let general = Settings::keys().filter(|key| unsupported_reason(key).is_none());
-    general.chain(SECURITY_KEYS.split_whitespace()).chain(librdkafka::keys())
+    let listed = SECURITY_KEYS.split_whitespace().chain(REGISTRY_KEYS.split_whitespace());
+    general.chain(listed).chain(librdkafka::keys())
 }
 
 /// Parses and validates `key=value` arguments.
@@ -64,7 +65,16 @@ pub(super) fn normalize(key: &str, value: &str) -> Result<(String, String), Stri
 
 /// Whether a config's value must not be displayed.
 pub(crate) fn is_secret(key: &str) -> bool {
-    let suffixes = ["password", "secret", "passphrase", "jaas.config", "keystore.key", "key.pem"];
+    let suffixes = [
+        "password",
+        "secret",
+        "passphrase",
+        "jaas.config",
+        "keystore.key",
+        "key.pem",
+        "user.info",
+        "auth.token",
+    ];
     suffixes.iter().any(|suffix| key.ends_with(suffix)) || !all().any(|known| known == key)
 }
 
@@ -117,6 +127,18 @@ const SECURITY_KEYS: &str = "
     ssl.cipher.suites ssl.enabled.protocols ssl.endpoint.identification.algorithm ssl.key.password
     ssl.keystore.certificate.chain ssl.keystore.key ssl.keystore.location ssl.keystore.password ssl.keystore.type
     ssl.truststore.certificates ssl.truststore.location ssl.truststore.password ssl.truststore.type";
+
+/// The keys of Confluent's serializers that say how to reach the schema registry.
+const REGISTRY_KEYS: &str = "
+    basic.auth.credentials.source basic.auth.user.info bearer.auth.credentials.source bearer.auth.token
+    schema.registry.basic.auth.user.info schema.registry.url
+    schema.registry.ssl.ca.location schema.registry.ssl.certificate.location schema.registry.ssl.cipher.suites
+    schema.registry.ssl.enabled.protocols schema.registry.ssl.endpoint.identification.algorithm
+    schema.registry.ssl.key.location schema.registry.ssl.key.password schema.registry.ssl.keystore.certificate.chain
+    schema.registry.ssl.keystore.key schema.registry.ssl.keystore.location schema.registry.ssl.keystore.password
+    schema.registry.ssl.keystore.type schema.registry.ssl.truststore.certificates
+    schema.registry.ssl.truststore.location schema.registry.ssl.truststore.password
+    schema.registry.ssl.truststore.type";
 
 #[cfg(test)]
 mod tests {

@@ -114,7 +114,7 @@ pub(super) fn remove_shadowed(properties: &mut Properties) {
 }
 
 /// Adds the Java configs for librdkafka's credentials.
-pub(super) fn convert_security(properties: &mut Properties) -> io::Result<()> {
+pub(crate) fn convert_security(properties: &mut Properties) -> io::Result<()> {
     let protocol =
         properties.get("security.protocol").map(|it| it.to_uppercase()).unwrap_or_default();
     let mut converted = Vec::new();
