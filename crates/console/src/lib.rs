@@ -2,7 +2,7 @@
 //!
 //! The console is an ordinary Kafka client. Each session has its own connections with its user's credentials, so the
 //! brokers authorize, throttle and audit whatever it does. Changes run as `ottla` commands, in this process. Everything
-//! runs on one thread, which starts with the first API request, except that a child process decodes Avro and Protobuf.
+//! runs on one thread, which starts with the first API request, except that a child process converts records with schemas.
 //!
 //! The front end's sources are in `ui`; `cargo xtask console` builds them into `assets`.
 
@@ -10,9 +10,8 @@ mod api;
 mod assets;
 mod guard;
 mod records;
+mod registry;
 mod routes;
-mod sandbox;
-mod schemas;
 mod session;
 mod sign_in;
 mod worker;
@@ -20,12 +19,12 @@ mod worker;
 use std::sync::Arc;
 
 use ottla_config::ConsoleMode;
+use ottla_transcoder::SchemaRegistry;
 use ottla_types::Secret;
 
 pub use ottla_client::ClientOptions;
+pub use registry::open_registry;
 pub use routes::{routes, serve};
-pub use sandbox::SANDBOX_ARGUMENT;
-pub use schemas::{SchemaRegistry, run_decoder};
 
 /// How a console behaves.
 pub struct Settings {
@@ -43,7 +42,7 @@ pub struct Settings {
     pub access_code: Option<Secret>,
     /// A name that tells this cluster from others.
     pub cluster_name: Option<String>,
-    /// The registry for decoding records.
+    /// The schema registry that all users share. Without one, each user has their own access to the cluster's registry.
     pub schema_registry: Option<Arc<SchemaRegistry>>,
     /// The cluster.
     pub cluster: Box<dyn ClusterAccess>,

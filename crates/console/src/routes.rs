@@ -10,6 +10,7 @@ use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::any;
 use ottla_config::ConsoleMode;
+use ottla_transcoder::Transcoder;
 use ottla_types::BoxFuture;
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
@@ -18,7 +19,6 @@ use tokio::sync::Semaphore;
 use crate::api::{self, ApiError};
 use crate::guard::{self, BrowserLocation};
 use crate::records::ScanLimiter;
-use crate::schemas::SchemaDecoder;
 use crate::session::{self, Sessions};
 use crate::worker::Worker;
 use crate::{Settings, assets};
@@ -32,7 +32,7 @@ pub(crate) struct Console {
     /// Permits for authenticating with the brokers.
     pub(crate) sign_ins: Semaphore,
     pub(crate) scans: ScanLimiter,
-    pub(crate) schema_decoder: SchemaDecoder,
+    pub(crate) transcoder: Transcoder,
     /// A permit for each byte of the large requests and responses in transfer.
     pub(crate) buffers: Arc<Semaphore>,
     /// The number of permits of `buffers`.
@@ -63,7 +63,7 @@ pub fn routes(settings: Settings) -> Router {
         requests: Semaphore::new(REQUESTS_MAX),
         sign_ins: Semaphore::new(SIGN_INS_MAX),
         scans: ScanLimiter::new(memory_bytes),
-        schema_decoder: SchemaDecoder::default(),
+        transcoder: Transcoder::default(),
         buffers: Arc::new(Semaphore::new(buffered_bytes_max)),
         buffered_bytes_max,
         worker: Mutex::default(),

@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::api::{Job, LagHistories};
+use crate::registry::SessionRegistry;
 use crate::routes::Console;
 
 const SESSIONS_MAX: usize = 32;
@@ -47,6 +48,7 @@ pub(crate) struct Session {
     pub(crate) requests: Semaphore,
     pub(crate) lag_histories: Mutex<LagHistories>,
     pub(crate) job: Mutex<Option<Job>>,
+    pub(crate) registry: SessionRegistry,
     authenticated_at: tokio::sync::Mutex<Option<Instant>>,
     clients: Mutex<Option<Clients>>,
     /// The brokers last seen, so that new clients work while the bootstrap broker is down.
@@ -70,10 +72,20 @@ impl Session {
         options.start_patience = Duration::ZERO;
         options.connection.request_timeout = REQUEST_TIMEOUT;
         options.connection.outbound.connect_timeout = CONNECT_TIMEOUT;
-        let (lag_histories, job, clients, brokers) = Default::default();
+        let (lag_histories, job, registry, clients, brokers) = Default::default();
         let requests = Semaphore::new(REQUESTS_PER_SESSION_MAX);
         let authenticated_at = Some(Instant::now()).into();
-        Self { user, options, requests, lag_histories, job, authenticated_at, clients, brokers }
+        Self {
+            user,
+            options,
+            requests,
+            lag_histories,
+            job,
+            registry,
+            authenticated_at,
+            clients,
+            brokers,
+        }
     }
 
     /// Whether the brokers now reject the user's credentials. While no broker responds, the session continues.
@@ -222,7 +234,7 @@ pub(crate) async fn run_housekeeping(console: Weak<Console>) {
     loop {
         tokio::time::sleep(HOUSEKEEPING_INTERVAL).await;
         let Some(console) = console.upgrade() else { return };
-        console.schema_decoder.expire();
+        console.transcoder.expire();
 
         let needs_sign_in = console.settings.cluster.requires_sign_in();
         let mut sessions = console.sessions.lock();
@@ -234,6 +246,7 @@ pub(crate) async fn run_housekeeping(console: Weak<Console>) {
             ottla_sys::release_free_memory();
         }
         for entry in sessions.0.values() {
+            entry.session.registry.expire();
             tokio::task::spawn_local(crate::api::sample_lags(
                 console.clone(),
                 entry.session.clone(),

@@ -8,8 +8,8 @@ use ottla_broker::{ConsoleAccess, ConsoleRoutes};
 use ottla_cli::{
     ConnectionArgs, ConsoleArgs, ConsoleClient, Exit, Failure, Render, Terminal, Text,
 };
-use ottla_config::{ConsoleConfig, ConsoleMode, Loaded, SchemaRegistryConfig};
-use ottla_console::{ClientOptions, ClusterAccess, SchemaRegistry, Settings};
+use ottla_config::{ConsoleConfig, ConsoleMode, Loaded};
+use ottla_console::{ClientOptions, ClusterAccess, Settings, open_registry};
 use serde::Serialize;
 
 use crate::signals::ShutdownSignals;
@@ -53,7 +53,7 @@ struct RemoteCluster(ConsoleClient);
 /// The routes of a node's console.
 pub(crate) fn node_routes(loaded: &Loaded) -> Result<ConsoleRoutes, Failure> {
     let config = ConsoleConfig::read(&loaded.config, &loaded.settings.texts());
-    let schema_registry = open_registry(config.schema_registry.as_ref())?;
+    let schema_registry = config.schema_registry.as_ref().map(open_registry).transpose()?;
     let address = loaded.config.http_listener.clone().unwrap_or_default();
     let is_encrypted = loaded.config.http.tls.is_some();
     Ok(Arc::new(move |node| {
@@ -88,14 +88,6 @@ pub(crate) fn url(scheme: &str, address: SocketAddr) -> String {
     }
 }
 
-fn open_registry(
-    config: Option<&SchemaRegistryConfig>,
-) -> Result<Option<Arc<SchemaRegistry>>, Failure> {
-    config
-        .map(|config| SchemaRegistry::new(config).map(Arc::new).map_err(Failure::usage))
-        .transpose()
-}
-
 #[derive(Serialize)]
 struct Started {
     url: String,
@@ -109,15 +101,15 @@ impl Render for Started {
     }
 }
 
-/// Runs the console's decoder, if this process was started as that.
+/// Runs the child process that converts records for the console and the commands, if this process was started as that.
 pub(crate) fn run_decoder_if_requested() -> Option<ExitCode> {
     let mut arguments = std::env::args_os().skip(1);
-    if arguments.next()? != ottla_console::SANDBOX_ARGUMENT {
+    if arguments.next()? != ottla_transcoder::SANDBOX_ARGUMENT {
         return None;
     }
 
     let parent = arguments.next()?.to_str()?.parse().ok()?;
-    Some(if ottla_console::run_decoder(parent).is_ok() {
+    Some(if ottla_transcoder::run_child(parent).is_ok() {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
@@ -139,7 +131,7 @@ pub(crate) async fn run(
 
     let cluster_name = args.name.clone();
     let client = connection.into_console_client(terminal)?;
-    let schema_registry = open_registry(args.schema_registry()?.as_ref())?;
+    let schema_registry = args.schema_registry()?.as_ref().map(open_registry).transpose()?;
 
     let listener =
         tokio::net::TcpListener::bind((args.listen.host.as_str(), args.listen.port)).await;

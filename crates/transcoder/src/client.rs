@@ -304,3 +304,42 @@ pub fn encode_segment(text: &str) -> String {
     };
     text.bytes().map(encode).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn invalid_urls_are_rejected_without_quoting_them() {
+        for url in [
+            "https://user:hunter2@registry",
+            "registry:8081/hunter2",
+            "file:///hunter2",
+            "http://a,hunter2",
+        ] {
+            let message = RegistryClient::new(&RegistryOptions::new(url)).unwrap_err().to_string();
+
+            assert!(message.starts_with("invalid schema registry URL"), "{message}");
+            assert!(!message.contains("hunter2"), "{message}");
+        }
+    }
+
+    #[test]
+    fn protected_credentials_need_tls_or_loopback() {
+        for (url, is_sent) in [
+            ("http://127.0.0.1:8081", true),
+            ("https://registry.invalid", true),
+            ("http://registry.invalid", false),
+            ("http://localhost,http://registry.invalid", false),
+        ] {
+            let mut options = RegistryOptions::new(url);
+            options.user_info = Some("alice:secret".into());
+            options.protects_credentials = true;
+
+            let client = RegistryClient::new(&options).unwrap();
+            let rejection = client.rejection(401, "401 Unauthorized", b"").to_string();
+            assert_eq!(client.authorization.is_some(), is_sent, "{url}");
+            assert_eq!(rejection.contains("were not sent"), !is_sent, "{rejection}");
+        }
+    }
+}

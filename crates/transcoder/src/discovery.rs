@@ -1,6 +1,7 @@
 //! Finds the schema registry that a cluster's brokers serve.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -19,7 +20,7 @@ const STATUS_KEY: &str = "ottla.status.schema.registry";
 /// Returns [`RegistryError::Missing`] if no broker serves a registry, and [`RegistryError::Discovery`] if a broker
 /// that might serve one cannot be asked.
 pub async fn discover_registry(admin: &Admin) -> Result<RegistryOptions, RegistryError> {
-    let failed = |error| RegistryError::Discovery(Box::new(error));
+    let failed = |error| RegistryError::Discovery(Arc::new(error));
     let cluster = admin.describe_cluster().await.map_err(failed)?;
 
     let live = cluster.brokers.iter().filter(|broker| !broker.fenced);

@@ -1,10 +1,12 @@
 //! Why a request to a schema registry has failed.
 
+use std::sync::Arc;
+
 use ottla_client::ClientError;
 use ottla_types::format_with_causes;
 
 /// An error in finding or calling a schema registry. No message contains a credential.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum RegistryError {
     /// The options are invalid.
     #[error("{0}")]
@@ -14,7 +16,7 @@ pub enum RegistryError {
     Missing(String),
     /// The brokers could not be asked for their registry.
     #[error("failed to ask the brokers for their schema registry: {}", format_with_causes(&**.0))]
-    Discovery(Box<ClientError>),
+    Discovery(Arc<ClientError>),
     /// There was no response. A request that changes something may still have been applied.
     #[error("the schema registry at {url} is unreachable: {reason}")]
     Unreachable {

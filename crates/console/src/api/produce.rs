@@ -1,9 +1,11 @@
 //! Produces a new record, or sends existing records again.
 
+use bytes::Bytes;
 use ottla_admin::topics::require_topic;
 use ottla_admin::{Exit, Failure};
 use ottla_cli::parse_json_record;
 use ottla_client::{Acknowledged, ClientError, OutgoingRecord, Producer, ProducerOptions};
+use ottla_transcoder::{RecordPart, SchemaEncoder};
 use ottla_types::{ErrorCode, PartitionIndex};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -12,6 +14,7 @@ use serde_json::{Value, json};
 use super::records::{self, RecordPosition, ScanRequest, parse_partition};
 use super::{ApiError, ApiResult, RECORD_BODY_MAX, ensure_writable};
 use crate::records::{Output, check_export_size};
+use crate::registry;
 use crate::routes::Console;
 use crate::session::Caller;
 
@@ -40,11 +43,23 @@ const ERROR_HEADERS: [&str; 8] = [
 const HEADERS_MAX: usize = 10_000;
 
 #[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub(super) struct ProduceRequest {
     topic: String,
     /// One line of `ottla produce --input json`.
     line: String,
     partition: Option<u32>,
+    /// If set, the key's text is JSON, which is encoded with this schema.
+    key_schema: Option<SchemaChoice>,
+    value_schema: Option<SchemaChoice>,
+}
+
+/// The latest version of a subject.
+#[derive(Deserialize)]
+struct SchemaChoice {
+    subject: String,
+    /// A Protobuf message; the default is the first.
+    message: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -75,9 +90,42 @@ pub(super) async fn produce(
     let mut record = parse_json_record(request.line.as_bytes(), false)?;
     record.partition = request.partition.map(parse_partition).transpose()?;
 
+    let parts = [
+        (RecordPart::Key, &mut record.key, request.key_schema),
+        (RecordPart::Value, &mut record.value, request.value_schema),
+    ];
+    for (part, bytes, choice) in parts {
+        if let (Some(json), Some(choice)) = (bytes, choice) {
+            *json = Box::pin(encode(console, session, part, json.clone(), choice)).await?;
+            // Such a header would take precedence over the new id.
+            record.headers.retain(|(name, _)| name != part.header());
+        }
+    }
+
     let sent = send(session, &request.topic, vec![record]).await?.pop();
     let acknowledged = sent.expect("each record has a result")?;
     Ok(json!({"partition": acknowledged.partition.0, "offset": acknowledged.offset.map(|it| it.0)}))
+}
+
+async fn encode(
+    console: &Console,
+    session: &Caller<'_>,
+    part: RecordPart,
+    json: Bytes,
+    choice: SchemaChoice,
+) -> Result<Bytes, ApiError> {
+    let SchemaChoice { subject, message } = choice;
+    let registry = registry::for_session(console, session).await?;
+    let schema = registry.subject(&subject, None).await.map_err(Failure::from)?;
+
+    let encoder = SchemaEncoder::compile(&console.transcoder, schema, message.as_deref()).await;
+    let encoder =
+        encoder.map_err(|reason| ApiError::invalid(format!("subject {subject}: {reason}")))?;
+
+    let encoded = encoder.encode_all(&console.transcoder, &[json]).await.pop();
+    encoded.expect("each text has a result").map_err(|reason| {
+        ApiError::invalid(format!("the {} does not match subject {subject}: {reason}", part.name()))
+    })
 }
 
 /// An empty header takes ten times its text's size in memory, so they are counted without being stored.
@@ -263,8 +311,6 @@ fn to_failure(error: &ClientError, topic: &str) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-
     use super::*;
 
     #[test]

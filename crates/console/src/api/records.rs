@@ -137,7 +137,7 @@ pub(super) async fn scan(
 ) -> ApiResult {
     let filter = Filter::parse(&request.filter).map_err(ApiError::invalid)?;
     let columns = Column::parse_all(&request.columns).map_err(ApiError::invalid)?;
-    let decoder = Decoder::new(console, &request.topic, &request.formats)?;
+    let decoder = Decoder::new(console, session, &request.topic, &request.formats)?;
 
     let client = session.reader();
     let mut warnings = Vec::new();
@@ -442,7 +442,7 @@ pub(super) struct GetRequest {
 
 pub(super) async fn get(console: &Console, session: &Caller<'_>, request: GetRequest) -> ApiResult {
     let GetRequest { topic, partition, offset, formats, raw } = request;
-    let mut decoder = Decoder::new(console, &topic, &formats)?;
+    let mut decoder = Decoder::new(console, session, &topic, &formats)?;
 
     let _permit = console.scans.acquire().await;
     let (record, batch) =

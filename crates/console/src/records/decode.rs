@@ -1,15 +1,22 @@
 //! Turns a record's key and value into something readable: by the user's choice, the topic, or a schema id.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
+use ottla_admin::{Exit, Failure};
 use ottla_cli_support::coordinator_records;
 use ottla_client::ConsumedRecord;
+use ottla_transcoder::{
+    Conversion, RecordPart, SchemaId, SchemaRegistry, TaggedPayload, Transcoder,
+};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
 
 use crate::api::ApiError;
+use crate::registry;
 use crate::routes::Console;
-use crate::schemas::{RegisteredSchema, Schema, SchemaDecoder, SchemaRegistry, SchemaSource};
+use crate::session::Caller;
 
 /// Binary data that merely starts like a schema id may have a different id in every record.
 const FAILED_LOOKUPS_MAX: usize = 8;
@@ -53,7 +60,7 @@ pub(crate) struct Payload {
     pub(super) content: Option<Bytes>,
     /// The format's name; `None` if it is still to be detected from the content.
     format: Option<&'static str>,
-    pub(super) schema_id: Option<u32>,
+    pub(super) schema_id: Option<SchemaId>,
     /// Why the payload could not be decoded.
     pub(super) error: Option<String>,
 }
@@ -67,6 +74,10 @@ pub(crate) struct Decoded {
 impl Payload {
     pub(super) fn raw(content: Option<Bytes>) -> Self {
         Self { content, ..Self::default() }
+    }
+
+    fn failed(content: Bytes, error: String) -> Self {
+        Self { error: Some(error), ..Self::raw(Some(content)) }
     }
 
     fn decoded(format: &'static str, text: impl Into<Bytes>) -> Self {
@@ -92,35 +103,68 @@ impl Payload {
 
 pub(crate) struct Decoder<'a> {
     topic: String,
-    /// The key's and the value's format, each with its schema if that is [`Format::Protobuf`].
-    formats: [(Format, Option<Schema>); 2],
-    registry: Option<&'a SchemaRegistry>,
-    schema_decoder: &'a SchemaDecoder,
+    key: PartFormat,
+    value: PartFormat,
+    registry: Registry<'a>,
+    transcoder: &'a Transcoder,
     failed_lookups: usize,
     first_error: Option<String>,
 }
 
+struct PartFormat {
+    format: Format,
+    /// Applies if the format is [`Format::Protobuf`].
+    protobuf: Conversion,
+}
+
+/// The registry is not looked for until a record has a schema id.
+enum Registry<'a> {
+    Unknown(&'a Console, &'a Caller<'a>),
+    /// `None` if there is none.
+    Known(Result<Option<Arc<SchemaRegistry>>, String>),
+}
+
 impl Formats {
-    fn with_schemas(&self) -> [(Format, Option<Schema>); 2] {
-        let schema = |pasted: Option<(&String, &String)>| {
-            Schema::new(&pasted.map_or(SchemaSource::ProtobufWire, |(text, message)| {
-                SchemaSource::PastedProtobuf { text: text.clone(), message: message.clone() }
-            }))
+    fn of(&self, part: RecordPart) -> PartFormat {
+        let proto = self.proto.as_ref();
+        let (format, message) = match part {
+            RecordPart::Key => {
+                (self.key, proto.map(|it| &it.key_message).filter(|it| !it.is_empty()))
+            }
+            RecordPart::Value => (self.value, proto.map(|it| &it.value_message)),
         };
 
-        let proto = self.proto.as_ref();
-        let key =
-            proto.filter(|it| !it.key_message.is_empty()).map(|it| (&it.source, &it.key_message));
-        let value = proto.map(|it| (&it.source, &it.value_message));
+        let protobuf = match proto.zip(message) {
+            Some((proto, message)) if format == Format::Protobuf => {
+                Conversion::decode_protobuf(proto.source.clone(), message.clone())
+            }
+            _ => Conversion::decode_protobuf_wire(),
+        };
+        PartFormat { format, protobuf }
+    }
+}
 
-        [(self.key, key), (self.value, value)]
-            .map(|(format, pasted)| (format, (format == Format::Protobuf).then(|| schema(pasted))))
+impl Registry<'_> {
+    async fn get(&mut self) -> Result<Option<Arc<SchemaRegistry>>, String> {
+        let found = match self {
+            Self::Known(found) => return found.clone(),
+            Self::Unknown(console, session) => registry::for_session(console, session).await,
+        };
+
+        let found = match found {
+            // Kafka's brokers have no registry, but they too deny the question to most users.
+            Err(Failure { exit: Exit::Usage | Exit::Denied, .. }) => Ok(None),
+            other => other.map(Some).map_err(|failure| failure.message),
+        };
+        *self = Self::Known(found.clone());
+        found
     }
 }
 
 impl<'a> Decoder<'a> {
     pub(crate) fn new(
         console: &'a Console,
+        session: &'a Caller<'a>,
         topic: &str,
         formats: &Formats,
     ) -> Result<Self, ApiError> {
@@ -133,27 +177,30 @@ impl<'a> Decoder<'a> {
             )));
         }
 
-        Ok(Self::with(
-            topic,
-            formats,
-            console.settings.schema_registry.as_deref(),
-            &console.schema_decoder,
-        ))
+        Ok(Self::with(topic, formats, Registry::Unknown(console, session), &console.transcoder))
     }
 
     fn with(
         topic: &str,
         formats: &Formats,
-        registry: Option<&'a SchemaRegistry>,
-        schema_decoder: &'a SchemaDecoder,
+        registry: Registry<'a>,
+        transcoder: &'a Transcoder,
     ) -> Self {
         Self {
             topic: topic.to_owned(),
-            formats: formats.with_schemas(),
+            key: formats.of(RecordPart::Key),
+            value: formats.of(RecordPart::Value),
             registry,
-            schema_decoder,
+            transcoder,
             failed_lookups: 0,
             first_error: None,
+        }
+    }
+
+    fn format_of(&self, part: RecordPart) -> &PartFormat {
+        match part {
+            RecordPart::Key => &self.key,
+            RecordPart::Value => &self.value,
         }
     }
 
@@ -164,14 +211,16 @@ impl<'a> Decoder<'a> {
 
     pub(crate) async fn decode(&mut self, record: &ConsumedRecord) -> Decoded {
         let (mut key, mut value) = self.decode_internal(record).unzip();
-        let formats = self.formats.each_ref().map(|(format, _)| *format);
-        let parts = [(&mut key, &record.key), (&mut value, &record.value)];
+        let parts = [
+            (RecordPart::Key, &mut key, &record.key),
+            (RecordPart::Value, &mut value, &record.value),
+        ];
 
-        for (index, ((payload, bytes), format)) in parts.into_iter().zip(formats).enumerate() {
+        for (part, payload, bytes) in parts {
             if let Some(bytes) = bytes
-                && (payload.is_none() || format != Format::Auto)
+                && (payload.is_none() || self.format_of(part).format != Format::Auto)
             {
-                *payload = Some(self.decode_payload(bytes.clone(), format, index).await);
+                *payload = Some(self.decode_payload(record, part, bytes.clone()).await);
             }
             if self.first_error.is_none() {
                 self.first_error = payload.as_ref().and_then(|it| it.error.clone());
@@ -207,11 +256,16 @@ impl<'a> Decoder<'a> {
         Some((Payload::decoded("internal", json!(key).to_string()), value.unwrap_or_default()))
     }
 
-    /// Decodes a key or a value; `part` is its index in `formats`. On an error, the payload keeps the raw bytes.
-    async fn decode_payload(&mut self, bytes: Bytes, format: Format, part: usize) -> Payload {
-        let failed =
-            |error: String| Payload { error: Some(error), ..Payload::raw(Some(bytes.clone())) };
-        match (format, &*bytes) {
+    /// Decodes `bytes`, which are this part of `record`. On an error, the payload keeps them.
+    async fn decode_payload(
+        &mut self,
+        record: &ConsumedRecord,
+        part: RecordPart,
+        bytes: Bytes,
+    ) -> Payload {
+        let failed = |error| Payload::failed(bytes.clone(), error);
+
+        match (self.format_of(part).format, &*bytes) {
             (Format::Text, _) => Payload::decoded("text", bytes),
             (Format::Hex, _) => Payload::decoded("hex", bytes),
             (Format::Integer, [first, rest @ ..]) if [2, 4, 8].contains(&bytes.len()) => {
@@ -225,45 +279,45 @@ impl<'a> Decoder<'a> {
                 failed(format!("an integer has 2, 4 or 8 bytes, not {}", bytes.len()))
             }
             (Format::Protobuf, _) => {
-                let schema = self.formats.get(part).and_then(|(_, schema)| schema.as_ref());
-                let decoded =
-                    self.schema_decoder.decode(schema.expect("this format has a schema"), &bytes);
+                let json = self.transcoder.convert(&self.format_of(part).protobuf, bytes.clone());
 
-                Box::pin(decoded)
-                    .await
-                    .map_or_else(failed, |json| Payload::decoded("protobuf", json))
+                Box::pin(json).await.map_or_else(failed, |json| Payload::decoded("protobuf", json))
             }
-            // Confluent's wire format: a zero byte and the schema id, which starts at 1.
-            (Format::Auto, [0, a, b, c, d, ..])
-                if self.registry.is_some() && [*a, *b, *c, *d] != [0; 4] =>
-            {
-                let id = u32::from_be_bytes([*a, *b, *c, *d]);
-                let decoded = Box::pin(self.decode_with_schema(id, bytes.slice(5..))).await;
-                Payload {
-                    schema_id: Some(id),
-                    ..decoded.unwrap_or_else(|error| failed(format!("schema {id}: {error}")))
-                }
-            }
-            (Format::Auto, _) => Payload::raw(Some(bytes)),
+            (Format::Auto, _) => match TaggedPayload::find(part, &bytes, &record.headers) {
+                Ok(Some(tagged)) => Box::pin(self.decode_tagged(bytes, tagged)).await,
+                Ok(None) => Payload::raw(Some(bytes)),
+                Err(error) => failed(error),
+            },
         }
     }
 
-    async fn decode_with_schema(&mut self, id: u32, body: Bytes) -> Result<Payload, String> {
-        let registry = self.registry.ok_or("no schema registry is configured")?;
-        let schema = match registry.cached(id) {
-            Some(cached) => cached?,
+    async fn decode_tagged(&mut self, bytes: Bytes, tagged: TaggedPayload) -> Payload {
+        let decoded = match self.registry.get().await {
+            Ok(Some(registry)) => self.decode_with(&registry, &tagged).await,
+            Ok(None) => return Payload::raw(Some(bytes)),
+            Err(error) => Err(error),
+        };
+
+        let id = tagged.id;
+        let failed = |error| Payload::failed(bytes, format!("schema {id}: {error}"));
+        Payload { schema_id: Some(id), ..decoded.unwrap_or_else(failed) }
+    }
+
+    async fn decode_with(
+        &mut self,
+        registry: &SchemaRegistry,
+        tagged: &TaggedPayload,
+    ) -> Result<Payload, String> {
+        let lookup = match registry.cached(tagged.id) {
+            Some(cached) => cached,
             None if self.failed_lookups >= FAILED_LOOKUPS_MAX => {
                 return Err("too many schema lookups have failed".to_owned());
             }
-            None => registry.load(id).await.inspect_err(|_| self.failed_lookups += 1)?,
+            None => registry.load(tagged.id).await.inspect_err(|_| self.failed_lookups += 1),
         };
-        match &*schema {
-            RegisteredSchema::Json => Ok(Payload::raw(Some(body))),
-            RegisteredSchema::Binary(schema) => Ok(Payload::decoded(
-                schema.format,
-                self.schema_decoder.decode(schema, &body).await?,
-            )),
-        }
+        let schema = lookup.map_err(|error| error.to_string())?;
+
+        Ok(Payload::decoded(schema.format(), schema.decode(self.transcoder, tagged).await?))
     }
 }
 
@@ -277,8 +331,9 @@ mod tests {
         let mut record = ConsumedRecord::new(topic, PartitionIndex(0), Offset(0));
         record.key = Some(Bytes::from_static(key));
         let formats = Formats { key: format, value: Format::Auto, proto: None };
+        let registry = Registry::Known(Ok(None));
         let decoded =
-            Decoder::with(topic, &formats, None, &SchemaDecoder::default()).decode(&record).await;
+            Decoder::with(topic, &formats, registry, &Transcoder::default()).decode(&record).await;
         assert_eq!(decoded.value.format(), "null");
         let text = String::from_utf8_lossy(decoded.key.content.as_ref().unwrap()).into_owned();
         (decoded.key.format(), decoded.key.error.unwrap_or(text))

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use ottla_client::ConsumedRecord;
+use ottla_transcoder::SchemaId;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -121,7 +122,7 @@ fn payload(original: Option<&Bytes>, payload: &Payload, bytes_max: usize) -> Val
         "text": text,
         "truncated": !rest.is_empty(),
         "bytes": original.map_or(0, Bytes::len),
-        "schemaId": payload.schema_id,
+        "schemaId": payload.schema_id.map(SchemaId::to_json),
         "error": payload.error,
     })
 }

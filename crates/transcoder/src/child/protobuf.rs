@@ -12,18 +12,19 @@ use prost_reflect::{
 use protox::file::{File, FileResolver, GoogleFileResolver};
 
 use super::protobuf_wire::{split_indexes, split_registry_header};
-use super::{References, known_imports, proto_source};
+use super::{known_imports, proto_source};
+use crate::conversion::References;
 
 const ROOT_FILE: &str = "<root>.proto";
 
 /// Stands in for the content of an `Any` whose type the schema lacks. It has the fields of `Any` itself.
 const UNKNOWN_TYPE_FILE: &str = "<unknown>.proto";
 const UNKNOWN_TYPE_SOURCE: &str = "syntax = \"proto3\"; package ottla; message UnknownType { string type_url = 1; bytes value = 2; }";
-const UNKNOWN_TYPE_URL: &str = "/ottla.UnknownType";
+pub(super) const UNKNOWN_TYPE_URL: &str = "/ottla.UnknownType";
 const ANY_DEPTH_MAX: usize = 8;
 
 pub(super) struct ProtobufSchema {
-    file: FileDescriptor,
+    pub(super) file: FileDescriptor,
     /// The type of payloads that are plain messages. `None` if each starts with the indexes of its type.
     message: Option<MessageDescriptor>,
 }
@@ -106,7 +107,6 @@ impl ProtobufSchema {
     /// that is not a field of another.
     pub(super) fn parse_pasted(source: &str, name: &str) -> Result<Self, String> {
         let file = Self::parse(source, Vec::new())?.file;
-        let pool = file.parent_pool();
 
         let fields = file.messages().flat_map(|it| Vec::from_iter(it.fields()));
         let nested = HashSet::<String>::from_iter(fields.filter_map(|field| {
@@ -116,9 +116,7 @@ impl ProtobufSchema {
 
         let message = match name {
             "" => file.messages().min_by_key(|it| nested.contains(it.full_name())),
-            _ => pool
-                .get_message_by_name(&format!("{}.{name}", file.package_name()))
-                .or_else(|| pool.get_message_by_name(name)),
+            _ => find_by_name(&file, name),
         };
         if message.is_none() {
             let names = Vec::from_iter(file.messages().map(|it| it.name().to_owned()));
@@ -160,6 +158,14 @@ impl ProtobufSchema {
     }
 }
 
+/// The message with this name, with or without the package of `file`.
+pub(super) fn find_by_name(file: &FileDescriptor, name: &str) -> Option<MessageDescriptor> {
+    let pool = file.parent_pool();
+
+    pool.get_message_by_name(&format!("{}.{name}", file.package_name()))
+        .or_else(|| pool.get_message_by_name(name))
+}
+
 fn serialize(message: &DynamicMessage, record_bytes: usize) -> Result<String, String> {
     let mut json = Vec::new();
     let options = SerializeOptions::new().use_proto_field_name(true).skip_default_fields(false);
@@ -194,6 +200,11 @@ fn wrap_unknown_types(message: &mut DynamicMessage, depth: usize) {
         Some(_) => return,
     }
 
+    replace_any(message, any);
+}
+
+/// Sets the fields of `message`, which must be an `Any`.
+pub(super) fn replace_any(message: &mut DynamicMessage, any: Any) {
     message.set_field_by_name("type_url", Value::String(any.type_url));
     message.set_field_by_name("value", Value::Bytes(any.value.into()));
 }
@@ -292,9 +303,9 @@ mod tests {
             bytes.extend(reversed.into_iter().rev());
             schema.to_json(&bytes)
         };
-        let worker = crate::worker::Worker::start().unwrap();
+        let thread = std::thread::Builder::new().stack_size(crate::sandbox::STACK_BYTES);
         let [shallow, deep] =
-            worker.spawn(async move || [5, 50_000].map(decode)).blocking_recv().unwrap();
+            thread.spawn(move || [5, 50_000].map(decode)).unwrap().join().unwrap();
         assert_eq!(shallow.unwrap().matches("@type").count(), 5);
         assert!(deep.unwrap_err().contains("nested too deeply"));
     }

@@ -22,7 +22,7 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = 16 << 20;
 const MEMORY_BYTES_MAX: u64 = 256 << 20;
 const MEMORY_DIVISOR: u64 = 4;
 /// The parsers of schemas and records are recursive. Pages of the stack that are never touched cost nothing.
-const STACK_BYTES: usize = 16 << 20;
+pub(crate) const STACK_BYTES: usize = 16 << 20;
 const NICE_STEPS: u8 = 5;
 
 /// A child process, which is killed when this is dropped.
@@ -121,7 +121,7 @@ pub(crate) fn serve(
         }
     })?;
 
-    worker.join().unwrap_or_else(|_| Err(io::Error::other("the decoder has panicked")))
+    worker.join().unwrap_or_else(|_| Err(io::Error::other("the transcoder has panicked")))
 }
 
 fn frame(parts: &[&[u8]]) -> io::Result<Vec<u8>> {

@@ -11,7 +11,7 @@ use apache_avro::{AvroResult, BigDecimal, Schema, validator};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use chrono::{DateTime, NaiveDate, NaiveTime, SecondsFormat, TimeDelta};
-use serde_json::{Value, json};
+use serde_json::{Number, Value, json};
 
 /// A few bytes can declare a huge array, so one record's allocations are limited.
 const ALLOCATION_MAX: usize = 32 << 20;
@@ -19,9 +19,11 @@ const ALLOCATION_MAX: usize = 32 << 20;
 const DEPTH_MAX: usize = 128;
 /// Printing a decimal takes quadratic time.
 const DECIMAL_BITS_MAX: u64 = 1024;
+/// Holds a field's default as JSON text, where the library does not validate it.
+pub(super) const DEFAULT_ATTRIBUTE: &str = "ottla.default";
 
 pub(super) struct AvroSchema {
-    root: Schema,
+    pub(super) root: Schema,
     referenced: Vec<Schema>,
 }
 
@@ -37,6 +39,10 @@ impl AvroSchema {
         let parsed = Schema::parse_str_with_list(&simplify(source)?, references);
         let (root, referenced) = parsed.map_err(|error| format!("invalid Avro schema: {error}"))?;
         Ok(Self { root, referenced })
+    }
+
+    pub(super) fn resolve(&self) -> AvroResult<ResolvedSchema<'_>> {
+        ResolvedSchema::new_with_schemata(self.referenced.iter().chain([&self.root]).collect())
     }
 
     pub(super) fn to_json(&self, mut bytes: &[u8]) -> Result<String, String> {
@@ -55,8 +61,7 @@ impl AvroSchema {
             }
         };
 
-        let schemas = Vec::from_iter(self.referenced.iter().chain([&self.root]));
-        let resolved = ResolvedSchema::new_with_schemata(schemas).map_err(invalid)?;
+        let resolved = self.resolve().map_err(invalid)?;
         let names = resolved.get_names().clone();
         let reader = GenericDatumReader::builder(&self.root)
             .resolved_writer_schemata(resolved)
@@ -75,7 +80,7 @@ impl AvroSchema {
 struct AnyName;
 
 impl AnyName {
-    /// Each call fails if a validator is already set, which in the decoder process can only be this one.
+    /// Each call fails if a validator is already set, which in the child process can only be this one.
     fn install() {
         let _ = validator::set_schema_name_validator(Box::new(Self));
         let _ = validator::set_schema_namespace_validator(Box::new(Self));
@@ -109,7 +114,7 @@ impl validator::RecordFieldNameValidator for AnyName {
     }
 }
 
-/// Removes what decoding with the writer's schema does not use.
+/// Removes what the library would validate, but does not need in order to decode with the writer's schema.
 fn simplify(source: &str) -> Result<String, String> {
     let mut schema = serde_json::from_str(source.trim_start_matches('\u{feff}'))
         .map_err(|error| format!("invalid Avro schema: {error}"))?;
@@ -122,8 +127,10 @@ fn remove_unused(schema: &mut Value) {
     match schema {
         Value::Array(items) => items.iter_mut().for_each(remove_unused),
         Value::Object(attributes) => {
-            attributes
-                .retain(|name, _| !["default", "aliases", "order", "doc"].contains(&name.as_str()));
+            attributes.retain(|name, _| !["aliases", "order", "doc"].contains(&name.as_str()));
+            if let Some(default) = attributes.remove("default") {
+                attributes.insert(DEFAULT_ATTRIBUTE.to_owned(), default.to_string().into());
+            }
 
             // Serializers do not check that such a string is a UUID.
             let is = |name: &str, value: &str| attributes.get(name).is_some_and(|it| it == value);
@@ -221,7 +228,7 @@ fn decimal_to_json(decimal: &BigDecimal) -> Result<Value, String> {
 
 /// JSON has no NaN or infinity, so they stay strings.
 fn float_to_json(text: &str) -> Value {
-    text.parse().map_or_else(|_| json!(text), Value::Number)
+    text.parse().ok().and_then(Number::from_f64).map_or_else(|| json!(text), Value::Number)
 }
 
 #[cfg(test)]
@@ -274,11 +281,9 @@ mod tests {
         let list = r#"{"type":"record","name":"L","fields":[{"name":"next","type":["null","L"]}]}"#;
         let list = AvroSchema::parse(list, &[]).unwrap();
         assert_eq!(list.to_json(&[2, 0]).unwrap(), r#"{"next":{"next":null}}"#);
-        let worker = crate::worker::Worker::start().unwrap();
         let nested = move |levels| list.to_json(&[vec![2; levels], vec![0]].concat()).is_ok();
-        assert_eq!(
-            worker.spawn(async move || [40, 1 << 20].map(nested)).blocking_recv(),
-            Ok([true, false])
-        );
+        let thread = std::thread::Builder::new().stack_size(crate::sandbox::STACK_BYTES);
+        let results = thread.spawn(move || [40, 1 << 20].map(nested)).unwrap().join().unwrap();
+        assert_eq!(results, [true, false]);
     }
 }
