@@ -51,6 +51,14 @@ impl RegistryArgs {
         Ok(RegistryClient::new(&options)?)
     }
 
+    /// Fails if these options are given, for a command that needs a registry only with `options`.
+    pub(crate) fn reject_unused(&self, options: &str) -> Result<(), Failure> {
+        if self.registry.is_none() && self.registry_ca_file.is_none() {
+            return Ok(());
+        }
+        Err(Failure::usage(format!("--registry and --registry-ca-file require {options}")))
+    }
+
     /// No configs if they are for another registry than `--registry`, which must not receive its credentials.
     fn applicable_configs(&self, connection: &ConnectionArgs) -> Properties {
         let properties = &connection.configs.properties;

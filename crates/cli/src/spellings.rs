@@ -40,6 +40,15 @@ const EQUIVALENTS: &[(&str, &str, &str)] = &[
     ("consume", "-u", "omit it; the output is not buffered"),
     ("consume", "--meta-only", r"use --format '%t %p %o %T\n'"),
     ("consume", "--pretty-print", "--json prints one record per line"),
+    (
+        "consume",
+        "-s --use-schema-registry",
+        "use --decode, --decode=key or --decode=value; --registry URL names another registry than the brokers' own",
+    ),
+    ("produce", "--schema-id", "use --value-schema, or --value-schema=SUBJECT:VERSION"),
+    ("produce", "--schema-key-id", "use --key-schema, or --key-schema=SUBJECT:VERSION"),
+    ("produce", "--schema-type", "use --message"),
+    ("produce", "--schema-key-type", "use --key-message"),
     ("produce", "-t --topic", "name the topic without an option: `ottla produce TOPIC`"),
     ("produce", "-l", "use --file; each line is a record"),
     (

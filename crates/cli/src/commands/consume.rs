@@ -1,5 +1,6 @@
 //! `ottla consume`: prints records, standalone or as a member of a consumer group or share group.
 
+mod decode;
 mod group;
 pub(crate) mod output;
 mod range;
@@ -8,9 +9,11 @@ mod standalone;
 mod subscription;
 mod waits;
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use clap::Args;
+use decode::{DecodedParts, RecordDecoder};
 use ottla_admin::suggest::is_missing;
 use ottla_admin::{Exit, Failure};
 use ottla_cli_support::{EnforcedSignals, Outage};
@@ -31,10 +34,13 @@ use crate::args::ConnectionArgs;
 use crate::connect::{build_settings, start_client};
 use crate::format::RecordFormat;
 use crate::output::OutputFormat;
+use crate::registry_args::RegistryArgs;
 use crate::terminal::Terminal;
 
 /// Arguments of `ottla consume`.
 #[derive(Debug, Args)]
+// Here, -r is --regex.
+#[command(mut_arg("registry", |arg| arg.short(None)))]
 pub(crate) struct ConsumeArgs {
     /// Topics to consume
     #[arg(required = true)]
@@ -91,6 +97,11 @@ pub(crate) struct ConsumeArgs {
     /// Skip records of aborted transactions, and wait for open transactions to end
     #[arg(long)]
     read_committed: bool,
+    /// Print keys and values that have a schema id as JSON, with their schemas from the registry
+    #[arg(long, value_enum, value_name = "PART", num_args = 0..=1, require_equals = true, default_missing_value = "both")]
+    decode: Option<DecodedParts>,
+    #[command(flatten)]
+    registry: RegistryArgs,
 }
 
 impl ConsumeArgs {
@@ -131,7 +142,14 @@ impl ConsumeArgs {
         } else if let Some(warning) = crate::spellings::format_warning(&self.format) {
             terminal.warn(warning);
         }
-        Ok(Printer { format, terminal })
+        Ok(Printer::new(format, terminal))
+    }
+
+    async fn decoder(&self, connection: &ConnectionArgs) -> Result<Option<RecordDecoder>, Failure> {
+        let Some(parts) = self.decode else {
+            return self.registry.reject_unused("--decode").map(|()| None);
+        };
+        Ok(Some(RecordDecoder::new(parts, self.registry.client(connection).await?)))
     }
 
     fn is_bounded(&self, range: &OffsetRange) -> bool {
@@ -144,9 +162,11 @@ pub(crate) async fn run(
     connection: &ConnectionArgs,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
-    let printer = args.printer(terminal)?;
+    let mut printer = args.printer(terminal)?;
     let settings = args.settings(connection, terminal)?;
     let range = args.range(settings.consumer.reset)?;
+    printer.decoder = Box::pin(args.decoder(connection)).await?;
+
     let admin = &Admin::new(start_client(settings.client.clone(), connection));
     let subscription = &Subscription::resolve(admin, &args, !args.is_bounded(&range)).await?;
     if let Some(group) = args.group.as_ref().or(args.share_group.as_ref()) {
@@ -156,10 +176,10 @@ pub(crate) async fn run(
     }
     if let Some(group) = &args.share_group {
         let share = ShareRun { admin, args: &args, group, subscription, terminal };
-        return share.run(settings.share, &printer).await;
+        return printer.finish(share.run(settings.share, &printer).await?);
     }
     let run = ConsumeRun::start(admin, &args, subscription, &range, settings, terminal).await?;
-    run.run_until_signal(&printer).await
+    printer.finish(run.run_until_signal(&printer).await?)
 }
 
 /// A running standalone consumer or consumer group member.
@@ -168,6 +188,8 @@ struct ConsumeRun<'a> {
     args: &'a ConsumeArgs,
     subscription: &'a Subscription,
     source: RecordSource,
+    /// The rest of the latest poll.
+    unprinted: VecDeque<ConsumedRecord>,
     outage: Outage,
     read_committed: bool,
     /// Whether the existing records are skipped only because no option says where to start.
@@ -212,6 +234,7 @@ impl<'a> ConsumeRun<'a> {
             args,
             subscription,
             source,
+            unprinted: VecDeque::new(),
             outage,
             read_committed,
             starts_at_end,
@@ -226,7 +249,12 @@ impl<'a> ConsumeRun<'a> {
             result = self.print_records(printer) => result,
             _ = signals.next() => Ok(Exit::Interrupted),
         };
-        if let RecordSource::GroupMember(member) = self.source {
+        if let RecordSource::GroupMember(mut member) = self.source {
+            // The offsets of records that were not printed must not be committed.
+            for record in self.unprinted.iter().rev() {
+                member.rewind(&record.topic, record.partition, record.offset);
+            }
+
             let leave_result = member.leave().await;
             if result.is_ok() {
                 leave_result?;
@@ -235,7 +263,7 @@ impl<'a> ConsumeRun<'a> {
         result
     }
 
-    /// Cancel-safe: there is no await between receiving records and printing them.
+    /// Cancel-safe: a received record stays in `unprinted` until it is printed.
     async fn print_records(&mut self, printer: &Printer) -> Result<Exit, Failure> {
         let mut remaining = self.args.record_limit();
         let mut idle = IdleTimer::new();
@@ -244,19 +272,17 @@ impl<'a> ConsumeRun<'a> {
             // With a backlog the poll never waits, and a signal would not be seen.
             tokio::task::yield_now().await;
 
-            let polled = self.poll().await?;
-            remaining -= self.print_up_to(remaining, &polled, printer)?;
+            self.unprinted = self.poll().await?.into();
+            let has_records = !self.unprinted.is_empty();
+            remaining -= self.print_up_to(remaining, printer).await?;
 
-            if polled.is_empty()
-                && let RecordSource::Standalone(standalone) = &self.source
-            {
+            if !has_records && let RecordSource::Standalone(standalone) = &self.source {
                 standalone.check_range_exists(self.admin).await?;
             }
             if self.args.exit_at_end && self.source.has_reached_end(&mut cached_ends).await? {
                 break;
             }
 
-            let has_records = !polled.is_empty();
             if let Some(stall) = self.source.stall_reason() {
                 if self.outage.has_timed_out(stall.since.into_std()) {
                     return Err(Failure::new(Exit::Connection, format!("gave up {stall}")));
@@ -268,26 +294,19 @@ impl<'a> ConsumeRun<'a> {
         Ok(Exit::Ok)
     }
 
-    /// Prints at most `limit` of the records, and returns their number.
-    fn print_up_to(
-        &mut self,
-        limit: usize,
-        polled: &[ConsumedRecord],
-        printer: &Printer,
-    ) -> Result<usize, Failure> {
-        let (wanted, excess) = polled.split_at(polled.len().min(limit));
-        let printed = printer.print(wanted.iter().map(|record| (record, None)));
+    /// Prints at most `limit` of the unprinted records, and returns their number.
+    async fn print_up_to(&mut self, limit: usize, printer: &Printer) -> Result<usize, Failure> {
+        let wanted = self.unprinted.len().min(limit);
+        let mut left = wanted;
 
-        // The offsets of records that were not printed must not be committed.
-        if let RecordSource::GroupMember(member) = &mut self.source {
-            let unprinted = if printed.is_ok() { excess } else { polled };
-            for record in unprinted.iter().rev() {
-                member.rewind(&record.topic, record.partition, record.offset);
-            }
+        while left > 0 {
+            let records = self.unprinted.iter().take(left).map(|record| (record, None));
+            let printed = printer.print_batch(records).await?;
+
+            self.unprinted.drain(..printed);
+            left -= printed;
         }
-
-        printed?;
-        Ok(wanted.len())
+        Ok(wanted)
     }
 
     /// Polls for records. If no broker is reachable, backs off and returns no records.

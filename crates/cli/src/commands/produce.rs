@@ -1,5 +1,6 @@
 //! `ottla produce`: produces one record per line of stdin or a file.
 
+mod encode;
 mod input;
 pub(crate) mod record;
 
@@ -13,6 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
+use encode::{RecordEncoder, SchemaArgs};
 use indicatif::ProgressBar;
 use input::{Delimiter, Item};
 use ottla_admin::suggest::{is_missing, with_topic_suggestion};
@@ -23,6 +25,7 @@ use ottla_client::{
     Producer, ProducerOptions, ResourceType,
 };
 use ottla_record::Compression;
+use ottla_transcoder::RecordPart;
 use ottla_types::ErrorCode;
 use record::RecordParser;
 use serde::Serialize;
@@ -52,7 +55,7 @@ pub(crate) struct ProduceArgs {
     /// What ends a record, with escapes such as \0 or \x1e; by default LF or CRLF, or CR if the input has no LF
     #[arg(short = 'D', long, value_name = "TEXT", conflicts_with = "whole", value_parser = NonEmptyStringValueParser::new())]
     delimiter: Option<String>,
-    /// Skip blank lines instead of sending them as records; they are always skipped with -K and --input json
+    /// Skip blank lines instead of sending them as records; they are always skipped with -K, --input json and --value-schema
     #[arg(long, conflicts_with = "whole")]
     skip_blank_lines: bool,
     /// Stop at a line, or with --whole an input, that is larger than this
@@ -84,16 +87,21 @@ pub(crate) struct ProduceArgs {
     /// or all
     #[arg(long, value_enum)]
     acks: Option<AcksArg>,
+    #[command(flatten)]
+    schemas: SchemaArgs,
 }
 
 impl ProduceArgs {
     /// Rejects the options that do not apply to the value of `--input`.
     fn check_input_format(&self) -> Result<(), Failure> {
+        let has_keys = self.key.is_some() || self.key_separator.is_some();
+
         let message = match self.input {
             InputFormat::Text if self.keep_partition => "--keep-partition requires --input json",
-            InputFormat::Json
-                if self.whole || self.key.is_some() || self.key_separator.is_some() =>
-            {
+            InputFormat::Text if !has_keys && self.schemas.parts().contains(&RecordPart::Key) => {
+                "--key-schema requires --key, -K or --input json"
+            }
+            InputFormat::Json if self.whole || has_keys => {
                 "--input json cannot be used with --key, -K or --whole"
             }
             _ => return Ok(()),
@@ -160,12 +168,13 @@ pub(crate) async fn run(
             .warn("the client configs set acks=0, so rejected or lost records are not reported");
     }
 
+    let encoder = Box::pin(RecordEncoder::load(&args.schemas, &args.topic, connection)).await?;
     let (lines, bar) = open_input(&args, terminal)?;
     let mut sender = LineProducer::new(&client, options, &args.topic, terminal);
 
     let mut signals = Signals::new()?;
     let (send_result, interrupted) = tokio::select! {
-        send_result = sender.send_lines(&args, lines, &bar) => (send_result, false),
+        send_result = sender.send_lines(&args, &encoder, lines, &bar) => (send_result, false),
         _ = signals.next() => (Ok(()), true),
     };
 
@@ -256,18 +265,22 @@ impl LineProducer {
     async fn send_lines(
         &mut self,
         args: &ProduceArgs,
+        encoder: &RecordEncoder,
         mut lines: Lines,
         bar: &ProgressBar,
     ) -> Result<(), Failure> {
         let mut parser = RecordParser::new(args);
         while let Some(items) = self.next_items(&mut lines).await {
-            for item in items {
+            let mut parsed = parser.parse_all(&items);
+            encoder.encode(&mut parsed).await;
+
+            for (item, parsed) in items.into_iter().zip(parsed) {
                 if self.first_error.is_some() {
                     return Ok(());
                 }
                 let Some(line) = self.take_line(item, args)? else { continue };
                 bar.inc(line.len() as u64);
-                let Some(record) = parser.parse(&line)? else { continue };
+                let Some(record) = parsed? else { continue };
                 if let Some(warning) = parser.check(&line, &record) {
                     self.terminal.warn(format!("line {}: {warning}", self.line_number));
                 }

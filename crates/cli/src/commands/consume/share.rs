@@ -85,8 +85,16 @@ impl ShareRun<'_> {
             let mut records = consumer.poll(POLL_TIMEOUT).await?;
             records.truncate(remaining);
             remaining -= records.len();
-            printer.print(records.iter().map(|it| (&it.record, Some(it.deliveries))))?;
-            records.iter().for_each(|record| consumer.acknowledge(record, acknowledgement));
+
+            let mut unprinted = records.as_slice();
+            while !unprinted.is_empty() {
+                let batch = unprinted.iter().map(|it| (&it.record, Some(it.deliveries)));
+                let (printed, rest) = unprinted.split_at(printer.print_batch(batch).await?);
+
+                printed.iter().for_each(|record| consumer.acknowledge(record, acknowledgement));
+                unprinted = rest;
+            }
+
             if records.is_empty() && self.args.exit_at_end && self.is_drained().await? {
                 break;
             }

@@ -7,19 +7,26 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use ottla_admin::Failure;
 use ottla_client::OutgoingRecord;
+use ottla_transcoder::RecordPart;
 use ottla_types::{PartitionIndex, Timestamp};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
+use serde_json::{Map, Value};
 
-use super::input::find;
+use super::input::{Item, find};
 use super::{InputFormat, ProduceArgs};
 use crate::format::unescape;
 use crate::units::EPOCH_SECONDS;
+
+/// A record, or `None` for a line that is skipped.
+pub(super) type ParsedLine = Result<Option<OutgoingRecord>, Failure>;
 
 /// Parses lines as the options say.
 pub(super) struct RecordParser<'a> {
     args: &'a ProduceArgs,
     separator: Option<Vec<u8>>,
+    /// The parts that are JSON, to be encoded with a schema.
+    encoded: Vec<RecordPart>,
     /// The warnings that were already returned.
     warned: BTreeSet<&'static str>,
 }
@@ -27,20 +34,30 @@ pub(super) struct RecordParser<'a> {
 impl<'a> RecordParser<'a> {
     pub(super) fn new(args: &'a ProduceArgs) -> Self {
         let separator = args.key_separator.as_deref().map(unescape);
-        Self { args, separator, warned: BTreeSet::new() }
+        Self { args, separator, encoded: args.schemas.parts(), warned: BTreeSet::new() }
     }
 
-    /// Returns the record, or `None` for a blank line that is skipped.
-    pub(super) fn parse(&self, line: &Bytes) -> Result<Option<OutgoingRecord>, Failure> {
+    /// One result for each item; one that is not a line has no record.
+    pub(super) fn parse_all(&self, items: &[Item]) -> Vec<ParsedLine> {
+        let parse = |item: &Item| match item {
+            Item::Line(line) => self.parse(line),
+            _ => Ok(None),
+        };
+        items.iter().map(parse).collect()
+    }
+
+    fn parse(&self, line: &Bytes) -> ParsedLine {
         let args = self.args;
         let is_blank = line.trim_ascii().is_empty();
-        if is_blank && (args.skip_blank_lines || args.input == InputFormat::Json) {
+        let needs_json = args.input == InputFormat::Json
+            || (self.encoded.contains(&RecordPart::Value) && !args.null);
+        if is_blank && (args.skip_blank_lines || needs_json) {
             return Ok(None);
         }
 
         let mut record = OutgoingRecord::default();
         if args.input == InputFormat::Json {
-            record = parse_json_record(line, args.keep_partition)?;
+            record = parse_record(line, &self.encoded, args.keep_partition)?;
         } else if let Some(separator) = &self.separator {
             let Some(at) = find(line, separator) else {
                 return if is_blank { Ok(None) } else { Err(missing_separator(line, separator)) };
@@ -135,18 +152,59 @@ fn present<'de, D: Deserializer<'de>>(field: D) -> Result<Option<Option<String>>
 /// # Errors
 /// Fails if the line is not a valid record.
 pub fn parse_json_record(line: &[u8], keep_partition: bool) -> Result<OutgoingRecord, Failure> {
-    let parsed = serde_json::from_slice::<JsonRecord>(line).map_err(|error| {
-        // The parser sees one line, so its line number is always 1.
-        let text = error.to_string();
-        let reason = text.rsplit_once(" at line ").map_or(text.as_str(), |(reason, _)| reason);
-        let reason: String = reason.chars().take(MAX_QUOTED_BYTES).collect();
-        format!("invalid JSON record at column {}: {reason}", error.column())
-    });
+    parse_record(line, &[], keep_partition)
+}
+
+/// The `encoded` parts are any JSON instead of strings, and the record gets their text.
+fn parse_record(
+    line: &[u8],
+    encoded: &[RecordPart],
+    keep_partition: bool,
+) -> Result<OutgoingRecord, Failure> {
+    let parsed = match encoded {
+        [] => serde_json::from_slice::<JsonRecord>(line).map_err(|error| describe(&error)),
+        _ => parse_with_embedded_json(line, encoded),
+    };
+
     parsed.and_then(|json| json.into_record(keep_partition)).map_err(|message| {
         Failure::usage(message).with_hint(
             r#"Each line must be one object, such as {"key":"k","value":"v","headers":[["h","1"]]}."#,
         )
     })
+}
+
+fn parse_with_embedded_json(line: &[u8], encoded: &[RecordPart]) -> Result<JsonRecord, String> {
+    let mut fields: Map<String, Value> =
+        serde_json::from_slice(line).map_err(|error| describe(&error))?;
+
+    for name in encoded.iter().map(|part| part.name()) {
+        if fields.get(&format!("{name}_base64")).is_some_and(Value::is_string) {
+            return Err(format!("--{name}-schema needs JSON in `{name}`, not `{name}_base64`"));
+        }
+        if fields.contains_key(&format!("{name}_error")) {
+            return Err(format!("the record has `{name}_error`, so its {name} was not decoded"));
+        }
+
+        // A null with a schema id was decoded from bytes, so it is no tombstone.
+        let had_schema = fields.remove(&format!("{name}_schema_id")).is_some();
+        if let Some(json) = fields.get_mut(name).filter(|json| had_schema || !json.is_null()) {
+            *json = Value::String(json.to_string());
+        }
+    }
+
+    serde_json::from_value(Value::Object(fields)).map_err(|error| describe(&error))
+}
+
+fn describe(error: &serde_json::Error) -> String {
+    // The parser sees one line, so its line number is always 1.
+    let text = error.to_string();
+    let reason = text.rsplit_once(" at line ").map_or(text.as_str(), |(reason, _)| reason);
+    let reason: String = reason.chars().take(MAX_QUOTED_BYTES).collect();
+
+    match error.line() {
+        0 => format!("invalid JSON record: {reason}"),
+        _ => format!("invalid JSON record at column {}: {reason}", error.column()),
+    }
 }
 
 impl JsonRecord {
@@ -283,6 +341,18 @@ mod tests {
             ("", r#"{"value":{"a":1}}"#, "invalid JSON record at column 9: invalid type: map"),
             ("", r#"{"value_base64":"?"}"#, "`value_base64` is not valid base64"),
             ("", r#"{"value":"v","timestamp_ms":-2}"#, "`timestamp_ms` is negative"),
+            ("--value-schema", r#"{"key":"k","value":[1],"value_schema_id":3}"#, "k [1]"),
+            ("--key-schema", r#"{"key":"k","value":"v"}"#, r#"\"k\" v"#),
+            (
+                "--value-schema",
+                r#"{"value_base64":"AA=="}"#,
+                "--value-schema needs JSON in `value`",
+            ),
+            (
+                "",
+                r#"{"value":"v","value_schema_id":3}"#,
+                "invalid JSON record at column 30: unknown",
+            ),
             ("--keep-partition", r#"{"value":"v"}"#, "the record has no `partition`"),
         ] {
             let actual = describe(&format!("--input json {options}"), line);
