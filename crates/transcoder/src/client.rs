@@ -159,7 +159,7 @@ impl RegistryClient {
         Ok(Self {
             url: Vec::from_iter(urls).join(","),
             endpoints,
-            authorization: authorization.filter(|_| !withholds_credentials),
+            authorization: if withholds_credentials { None } else { authorization },
             withholds_credentials,
             timeout: options.timeout,
             response_bytes_max: options.response_bytes_max,

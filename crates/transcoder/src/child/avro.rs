@@ -145,6 +145,7 @@ fn remove_unused(schema: &mut Value) {
 
 fn convert(datum: Datum, schema: &Schema, names: &NamesRef<'_>) -> Result<Value, String> {
     let mismatch = || "the Avro data does not match its schema".to_owned();
+
     Ok(match (datum, schema) {
         (datum, Schema::Ref { name }) => {
             convert(datum, names.get(name).ok_or_else(mismatch)?, names)?

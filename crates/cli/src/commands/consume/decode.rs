@@ -125,11 +125,15 @@ impl RecordDecoder {
         &self,
         record: &'a ConsumedRecord,
     ) -> impl Iterator<Item = (RecordPart, &'a Bytes)> {
-        let key = record.key.as_ref().filter(|_| self.parts != DecodedParts::Value);
-        let value = record.value.as_ref().filter(|_| self.parts != DecodedParts::Key);
+        let key = record.key.as_ref().map(|bytes| (RecordPart::Key, bytes));
+        let value = record.value.as_ref().map(|bytes| (RecordPart::Value, bytes));
 
-        let key = key.map(|bytes| (RecordPart::Key, bytes));
-        key.into_iter().chain(value.map(|bytes| (RecordPart::Value, bytes)))
+        let selected = match self.parts {
+            DecodedParts::Both => [key, value],
+            DecodedParts::Key => [key, None],
+            DecodedParts::Value => [None, value],
+        };
+        selected.into_iter().flatten()
     }
 
     /// The results for the first payloads of the group, at least one.
