@@ -75,7 +75,7 @@ impl JsonSchema {
     }
 
     pub(crate) fn validate(&self, payload: &[u8], budget: &mut Budget) -> Result<(), PayloadError> {
-        validator::validate(&self.graph, NodeId::ROOT, payload, budget)
+        validator::validate(&self.graph, payload, budget)
     }
 
     fn write(&self, style: Style) -> String {

@@ -22,8 +22,10 @@ use self::view::{Graphs, Pair, Side, View};
 use super::graph::{Graph, NodeId};
 use crate::{Budget, Comparison, Policy, TooComplex};
 
-/// A longer path loses its beginning. It is copied for every pair, which this keeps cheap.
+/// A longer path loses its beginning.
 const PATH_BYTES_MAX: usize = 400;
+/// Every queued pair has a copy of its path, so the budget also bounds their memory.
+const PATH_BYTES_PER_STEP: usize = 16;
 
 type Outcome<T = ()> = Result<T, TooComplex>;
 
@@ -47,6 +49,12 @@ pub(super) fn compare(
         comparison
             .add_problem(|| "at $: the reader does not accept all the writer's values".into());
     }
+
+    if reader.dynamic_anchors.len() > 1 {
+        comparison.add_warning(|| {
+            "at $: the reader's dynamic references were compared as if they were static".into()
+        });
+    }
     Ok(comparison)
 }
 
@@ -62,9 +70,12 @@ fn explain(solver: &mut Solver<'_>, root: Pair) -> Outcome<Comparison> {
 
         for part in report.parts {
             if visited.insert(part.pair) {
-                // Inside `not` the roles are swapped, and messages name only the place of the `not`.
+                // Where the roles are swapped, messages name only the place of the `not` or `if`.
                 let step = if pair.is_negated() { "" } else { &part.step };
-                pending.push_back((part.pair, extend_path(&path, step)));
+                let path = extend_path(&path, step);
+
+                solver.budget.spend(path.len() / PATH_BYTES_PER_STEP)?;
+                pending.push_back((part.pair, path));
             }
         }
     }

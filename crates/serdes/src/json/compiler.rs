@@ -2,16 +2,19 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::document::Document;
-use super::graph::{Graph, Node, NodeId, Place, ResourceId, Type, Types};
+use super::document::{Document, Value};
+use super::graph::{Graph, Node, NodeId, Place, ResourceId, Type, Types, ValueSet};
 use super::keywords;
 use super::path::{Quoted, pointer_to};
 use super::pattern::Patterns;
+use super::render::{self, Style};
 use super::resolver::{Located, Resolver, Target};
 use crate::{Import, Origin, SchemaError};
 
 /// A subschema takes three bytes of text, and fifty times as much memory.
 const NODES_MAX: u32 = 200_000;
+/// A `$ref` into a `const` makes its content a schema too, so the same text can be copied many times.
+const VALUE_BYTES_MAX: usize = 16 << 20;
 
 /// `documents` are the schema's own and then one for each import.
 pub(super) fn compile(
@@ -28,6 +31,7 @@ pub(super) fn compile(
         ids: BTreeMap::new(),
         pending: VecDeque::new(),
         node_count: 0,
+        value_bytes: 0,
     };
 
     compiler.add_documents()?;
@@ -49,6 +53,7 @@ pub(super) struct Compiler<'d> {
     /// The subschemas that have an id but no node yet, in the order of their ids.
     pending: VecDeque<Target<'d>>,
     node_count: u32,
+    value_bytes: usize,
 }
 
 impl<'d> Compiler<'d> {
@@ -100,6 +105,26 @@ impl<'d> Compiler<'d> {
         self.node_count += 1;
         self.pending.push_back(target);
         Ok(id)
+    }
+
+    pub(super) fn value_set(
+        &mut self,
+        values: &mut dyn Iterator<Item = Value<'_>>,
+    ) -> Result<Box<ValueSet>, SchemaError> {
+        let mut set = ValueSet::default();
+
+        for value in values {
+            let key = render::to_string(value, Style::Key);
+            self.value_bytes += key.len();
+            set.keys.insert(key);
+            set.has_containers |= value.is_container();
+        }
+
+        if self.value_bytes > VALUE_BYTES_MAX {
+            let message = format!("the values of enum and const exceed {VALUE_BYTES_MAX} bytes");
+            return Err(SchemaError::TooLarge(message));
+        }
+        Ok(Box::new(set))
     }
 
     fn compile_pending(&mut self) -> Result<Vec<Node>, SchemaError> {

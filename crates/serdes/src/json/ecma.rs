@@ -9,6 +9,8 @@ use super::parser::{read_hex, read_utf16};
 const SOURCE_BYTES_MAX: usize = 32 << 10;
 /// The `regex` crate allows 250 levels, and counts up to four for a group.
 const NESTING_MAX: usize = 50;
+/// It builds a class in quadratic time.
+const CLASS_RANGES_MAX: usize = 1000;
 
 const DIGITS: &str = "0-9";
 const WORD: &str = "0-9A-Za-z_";
@@ -247,12 +249,16 @@ impl Translator<'_> {
         }
 
         self.out.push_str(if is_negated { "[^" } else { "[" });
-        while !self.accept("]") {
+        for _ in 0..CLASS_RANGES_MAX {
             self.class_range()?;
+
+            if self.accept("]") {
+                self.out.push(']');
+                return Ok(());
+            }
         }
 
-        self.out.push(']');
-        Ok(())
+        Err(TranslateError::Unsupported("a class has too many ranges"))
     }
 
     fn class_range(&mut self) -> Outcome<()> {

@@ -6,11 +6,11 @@ use super::compiler::Compiler;
 use super::document::{Kind, Member, Value};
 use super::graph::{
     Applicators, ArrayRules, Bound, Draft, DynamicReference, Node, NodeId, NumberRules,
-    ObjectRules, PatternProperty, StringRules, Type, Types, ValueSet,
+    ObjectRules, PatternProperty, StringRules, Type, Types,
 };
 use super::path::Quoted;
 use super::pattern::PatternId;
-use super::render::{self, Style};
+
 use super::resolver::{Located, Target};
 use super::uri;
 use crate::SchemaError;
@@ -192,8 +192,8 @@ impl<'d> KeywordReader<'_, 'd> {
                 let target = self.target(value)?;
                 node.reference = Some(self.compiler.add(target)?);
             }
-            "const" => node.constant = Some(value_set(&mut [value].into_iter())),
-            "enum" => node.enumeration = Some(value_set(&mut array(value)?.items())),
+            "const" => node.constant = Some(self.compiler.value_set(&mut [value].into_iter())?),
+            "enum" => node.enumeration = Some(self.compiler.value_set(&mut array(value)?.items())?),
             _ => node.types = Some(types(value)?),
         }
         Ok(())
@@ -406,17 +406,6 @@ fn types(value: Value<'_>) -> Outcome<'_, Types> {
     }
 
     Ok(Types { allowed: allowed.into(), is_list })
-}
-
-fn value_set(values: &mut dyn Iterator<Item = Value<'_>>) -> Box<ValueSet> {
-    let mut set = ValueSet::default();
-
-    for value in values {
-        set.keys.insert(render::to_string(value, Style::Key));
-        set.has_containers |= value.is_container();
-    }
-
-    Box::new(set)
 }
 
 fn names(value: Value<'_>) -> Outcome<'_, BTreeSet<String>> {

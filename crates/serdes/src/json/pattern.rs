@@ -12,6 +12,7 @@ use super::ecma::{self, Clause, TranslateError};
 use super::text_steps;
 use crate::{Budget, TooComplex};
 
+/// The `regex` crate applies a size limit to the forward and to the reverse automaton, so twice as much may be used.
 const SCHEMA_BYTES_MAX: usize = 32 << 20;
 const PATTERN_BYTES_MAX: usize = 4 << 20;
 /// With a smaller share, a pattern's fixed overhead would exceed it. This allows 2,048 patterns.
@@ -88,13 +89,15 @@ impl Patterns {
         text: &str,
         budget: &mut Budget,
     ) -> Result<bool, MatchError> {
+        budget.spend(text_steps(text))?;
+
         let pattern = self.patterns.get(id.0).ok_or(MatchError::Unsupported("it is unknown"))?;
         let share_bytes = PATTERN_BYTES_MAX.min(SCHEMA_BYTES_MAX / self.patterns.len());
         let compiled = pattern.compiled.get_or_init(|| compile(&pattern.source, share_bytes));
 
         for matcher in compiled.as_ref().map_err(|reason| MatchError::Unsupported(reason))? {
             let advances = matcher.active_states.saturating_mul(text.len() + 1);
-            budget.spend(text_steps(text) + advances / STATE_ADVANCES_PER_STEP)?;
+            budget.spend(1 + advances / STATE_ADVANCES_PER_STEP)?;
 
             if matcher.regex.is_match(text) != matcher.must_match {
                 return Ok(false);
@@ -132,6 +135,6 @@ fn compile_clause(clause: &Clause, bytes_max: usize) -> Result<Matcher, &'static
             active_states: clause.active_states,
         }),
         Err(regex::Error::CompiledTooBig(_)) => Err(TOO_LARGE),
-        Err(_) => Err("it has an unknown Unicode property"),
+        Err(_) => Err("it has an unknown Unicode property or too large a count"),
     }
 }

@@ -21,14 +21,28 @@ type Outcome<'g, T = ()> = Result<T, Failure<'g>>;
 
 pub(super) fn validate(
     graph: &Graph,
-    schema: NodeId,
     payload: &[u8],
     budget: &mut Budget,
 ) -> Result<(), PayloadError> {
     let document = parse_payload(payload, budget)?;
 
+    check_document(graph, NodeId::ROOT, &document, budget).map_err(Failure::into_error)
+}
+
+/// Whether the subschema is known to reject the JSON text `example`.
+pub(super) fn rejects(graph: &Graph, schema: NodeId, example: &str, budget: &mut Budget) -> bool {
+    let Ok(document) = parser::parse(example.into()) else { return false };
+    matches!(check_document(graph, schema, &document, budget), Err(Failure::Mismatch(_)))
+}
+
+fn check_document<'g>(
+    graph: &'g Graph,
+    schema: NodeId,
+    document: &Document<'_>,
+    budget: &mut Budget,
+) -> Outcome<'g> {
     let mut validator = Validator { graph, budget, scope: Vec::new(), key: String::new() };
-    validator.check(schema, document.root(), &mut Marks::untracked()).map_err(Failure::into_error)
+    validator.check(schema, document.root(), &mut Marks::untracked())
 }
 
 fn parse_payload<'p>(payload: &'p [u8], budget: &mut Budget) -> Result<Document<'p>, PayloadError> {

@@ -1,3 +1,4 @@
 //! Tests of the public interface, in one binary.
 
 mod avro;
+mod json;

@@ -10,11 +10,12 @@ use crate::json::graph::{Graph, NodeId, ObjectRules};
 use crate::json::path::{Quoted, Step};
 use crate::json::pattern::MatchError;
 use crate::json::validator;
-use crate::{Budget, PayloadError, TooComplex};
+use crate::{Budget, TooComplex};
 
 /// The candidates for a counterexample.
 const EXAMPLES: [&str; 8] = ["\"text\"", "1", "null", "true", "0.5", "\"\"", "[]", "{}"];
-const STEPS_PER_EXAMPLE: u64 = 200;
+/// The budget for trying them.
+const EXAMPLE_STEPS: usize = 100;
 
 const LENIENT_HINT: &str = "set compatibilityPolicy=LENIENT to allow this";
 
@@ -78,6 +79,10 @@ impl<'g> Check<'_, 'g, '_> {
                 format!("the reader requires the property {name} without a default, but the writer does not declare it")
             });
         } else if model == ContentModel::Open && !is_anything && !self.is_lenient() {
+            if self.is_reporting() {
+                self.solver.budget.spend(EXAMPLE_STEPS)?;
+            }
+
             let graph = self.graphs.graph(self.pair.reader);
             let message = || describe_added_to_open_model(graph, name, schema);
 
@@ -245,11 +250,8 @@ fn undeclared(rules: &ObjectRules) -> Undeclared {
 
 fn describe_added_to_open_model(reader: &Graph, name: &str, schema: NodeId) -> String {
     let name = Quoted(name);
-    let is_rejected = |example: &&str| {
-        let budget = &mut Budget::new(STEPS_PER_EXAMPLE);
-        let outcome = validator::validate(reader, schema, example.as_bytes(), budget);
-        matches!(outcome, Err(PayloadError::Invalid(_)))
-    };
+    let budget = &mut Budget::new(EXAMPLE_STEPS as u64);
+    let is_rejected = |example: &&str| validator::rejects(reader, schema, example, budget);
 
     let consequence = match EXAMPLES.into_iter().find(is_rejected) {
         Some(example) => {

@@ -6,7 +6,7 @@ use super::view::{Part, declared_types};
 use crate::json::graph::{Applicators, Node, NodeId, Type};
 use crate::json::path::Quoted;
 
-impl Check<'_, '_, '_> {
+impl<'g> Check<'_, 'g, '_> {
     pub(super) fn compare(&mut self) -> Outcome {
         self.warn_about_annotations()?;
 
@@ -53,12 +53,17 @@ impl Check<'_, '_, '_> {
         }
     }
 
-    pub(super) fn report_different_kinds(&mut self) {
+    pub(super) fn describe_kinds(&self) -> impl Fn() -> String + use<'g> {
         let Self { graphs, pair, .. } = *self;
-        let message = || {
+
+        move || {
             let reader = graphs.describe(pair.reader);
             format!("the reader has {reader}, but the writer has {}", graphs.describe(pair.writer))
-        };
+        }
+    }
+
+    pub(super) fn report_different_kinds(&mut self) {
+        let message = self.describe_kinds();
 
         // Kafka Connect's converter once changed how it declares decimals.
         if self.is_connect_bytes() {
@@ -128,8 +133,14 @@ impl Check<'_, '_, '_> {
             return Ok(());
         }
 
-        if let Some(keyword) = self.reader.unusable_keyword {
-            self.warning(&|| format!("the reader's {keyword} is unusable, and was not compared"));
+        for (role, node) in [("reader", self.reader), ("writer", self.writer)] {
+            if let Some(keyword) = node.unusable_keyword {
+                self.warning(&|| {
+                    format!(
+                        "the {role}'s {keyword} is malformed or unsupported, and was not compared"
+                    )
+                });
+            }
         }
 
         let Some(reader) = self.reader.format.as_deref() else { return Ok(()) };

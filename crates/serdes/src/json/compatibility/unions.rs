@@ -1,5 +1,6 @@
 //! The rules for `allOf`, `anyOf` and `oneOf`, including the implicit ones.
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use super::Outcome;
@@ -9,6 +10,9 @@ use super::view::{Combinator, Pair, Part, View};
 use crate::json::graph::Type;
 use crate::json::render;
 
+/// The search for a warning must not use up the budget.
+const OVERLAP_PROBES_MAX: usize = 500;
+
 /// The branches of both sides.
 struct Branches {
     writer: Vec<View>,
@@ -16,14 +20,34 @@ struct Branches {
 }
 
 impl Branches {
+    fn are_comparable(&self, writer: Combinator, reader: Combinator) -> bool {
+        let is_single_writer = self.writer.len() == 1;
+        let is_single_reader = self.reader.len() == 1;
+
+        writer == reader
+            || reader == Combinator::Any
+            || is_single_writer && (is_single_reader || reader == Combinator::One)
+            || is_single_reader && writer == Combinator::All
+    }
+
+    /// An intersection must not gain branches, and a union must not lose any.
+    fn has_wrong_count(&self, writer: Combinator, reader: Combinator) -> bool {
+        match self.reader.len().cmp(&self.writer.len()) {
+            Ordering::Less => writer != Combinator::All,
+            Ordering::Equal => false,
+            Ordering::Greater => reader == Combinator::All,
+        }
+    }
+
+    /// Of two lists of one length, the writer's counts as the shorter.
+    fn is_writer_shorter(&self) -> bool {
+        self.writer.len() <= self.reader.len()
+    }
+
     /// Pairs a branch of the shorter list with one of the longer list.
     fn pair(&self, shorter: usize, longer: usize) -> Option<Pair> {
-        let (writer, reader) = if self.writer.len() <= self.reader.len() {
-            (shorter, longer)
-        } else {
-            (longer, shorter)
-        };
-
+        let (writer, reader) =
+            if self.is_writer_shorter() { (shorter, longer) } else { (longer, shorter) };
         Some(Pair { writer: *self.writer.get(writer)?, reader: *self.reader.get(reader)? })
     }
 
@@ -36,40 +60,49 @@ impl Check<'_, '_, '_> {
     /// One branch of a reader's union must accept the writer.
     pub(super) fn compare_combined_reader(&mut self, combinator: Combinator) -> Outcome {
         let Pair { writer, reader } = self.pair;
-        let mut branches = self.graphs.branches(reader, self.solver.budget)?;
+        let branches = self.graphs.branches(reader, self.solver.budget)?;
 
         if combinator == Combinator::All && branches.len() > 1 {
-            branches.clear();
+            self.report_different_kinds();
+            return Ok(());
         }
-        self.require_any(
-            &branches.into_iter().map(|reader| Pair { writer, reader }).collect::<Vec<_>>(),
-        )
+
+        let candidates: Vec<_> = branches.iter().map(|&reader| Pair { writer, reader }).collect();
+        match self.require_any(&candidates)? {
+            Some(chosen) => {
+                self.warn_about_overlap(&[writer], branches.get(chosen + 1..).unwrap_or_default())
+            }
+            None => Ok(()),
+        }
     }
 
     /// The reader must accept one branch of a writer's intersection.
     pub(super) fn compare_combined_writer(&mut self, combinator: Combinator) -> Outcome {
         let Pair { writer, reader } = self.pair;
-        let mut branches = self.graphs.branches(writer, self.solver.budget)?;
+        let branches = self.graphs.branches(writer, self.solver.budget)?;
 
         if combinator != Combinator::All && branches.len() > 1 {
-            branches.clear();
+            self.report_different_kinds();
+            return Ok(());
         }
-        self.require_any(
-            &branches.into_iter().map(|writer| Pair { writer, reader }).collect::<Vec<_>>(),
-        )
+
+        let candidates: Vec<_> = branches.iter().map(|&writer| Pair { writer, reader }).collect();
+        self.require_any(&candidates).map(drop)
     }
 
-    fn require_any(&mut self, candidates: &[Pair]) -> Outcome {
-        for &pair in candidates {
+    /// Returns the position of the first compatible candidate.
+    fn require_any(&mut self, candidates: &[Pair]) -> Outcome<Option<usize>> {
+        for (position, &pair) in candidates.iter().enumerate() {
             if self.holds(pair)? {
-                return self.require(pair, None);
+                self.require(pair, None)?;
+                return Ok(Some(position));
             }
         }
 
         if self.is_connect_bytes() || !self.explain_with_closest(candidates)? {
             self.report_different_kinds();
         }
-        Ok(())
+        Ok(None)
     }
 
     pub(super) fn compare_combinations(
@@ -82,21 +115,14 @@ impl Check<'_, '_, '_> {
             reader: self.graphs.branches(self.pair.reader, self.solver.budget)?,
         };
 
-        let is_single_writer = branches.writer.len() == 1;
-        let is_single_reader = branches.reader.len() == 1;
-        let is_comparable = writer == reader
-            || reader == Combinator::Any
-            || is_single_writer && (is_single_reader || reader == Combinator::One)
-            || is_single_reader && writer == Combinator::All;
-
-        if !is_comparable {
-            self.report_combination("which is another kind of combination");
+        if !branches.are_comparable(writer, reader) {
+            self.problem(&self.describe_kinds());
             return Ok(());
         }
 
         // Equal branches count once. Finding them is expensive, and rarely changes the verdict.
         let mut matching = self.match_branches(&branches)?;
-        if matching.unmatched.is_some() || has_wrong_count(&branches, writer, reader) {
+        if matching.unmatched.is_some() || branches.has_wrong_count(writer, reader) {
             let count = branches.count();
             branches.writer = self.distinct(&branches.writer)?;
             branches.reader = self.distinct(&branches.reader)?;
@@ -106,13 +132,8 @@ impl Check<'_, '_, '_> {
             }
         }
 
-        if has_wrong_count(&branches, writer, reader) {
-            let has_more = branches.reader.len() > branches.writer.len();
-            self.report_combination(if has_more {
-                "with fewer constraints"
-            } else {
-                "with more branches"
-            });
+        if branches.has_wrong_count(writer, reader) {
+            self.report_wrong_count(&branches);
         }
         self.require_matching(&branches, &matching)
     }
@@ -126,63 +147,81 @@ impl Check<'_, '_, '_> {
     }
 
     fn require_matching(&mut self, branches: &Branches, matching: &Matching) -> Outcome {
-        let mut candidates = Vec::new();
+        let mut free = Vec::new();
 
         for (longer, partner) in matching.partners.iter().enumerate() {
-            match partner {
-                Some(shorter) => {
-                    if let Some(pair) = branches.pair(*shorter, longer) {
-                        self.require(pair, None)?;
-                    }
-                }
-                None => {
-                    candidates.extend(matching.unmatched.and_then(|it| branches.pair(it, longer)))
-                }
+            match partner.and_then(|shorter| branches.pair(shorter, longer)) {
+                Some(pair) => self.require(pair, None)?,
+                None => free.push(longer),
             }
         }
 
-        if let Some(position) = matching.unmatched
-            && !self.explain_with_closest(&candidates)?
-        {
-            let is_writers = branches.writer.len() <= branches.reader.len();
-            self.report_unmatched(
-                if is_writers { &branches.writer } else { &branches.reader },
-                position,
-                is_writers,
-            )?;
+        if let Some(unmatched) = matching.unmatched {
+            let candidates: Vec<_> =
+                free.iter().filter_map(|&it| branches.pair(unmatched, it)).collect();
+
+            if !self.explain_with_closest(&candidates)? {
+                self.report_unmatched(branches, unmatched)?;
+            }
+        } else if branches.is_writer_shorter() {
+            let added: Vec<_> =
+                free.iter().filter_map(|&it| branches.reader.get(it).copied()).collect();
+            self.warn_about_overlap(&branches.writer, &added)?;
         }
         Ok(())
     }
 
-    fn report_unmatched(
-        &mut self,
-        branches: &[View],
-        position: usize,
-        is_writers: bool,
-    ) -> Outcome {
+    /// A `oneOf` rejects the values of a writer's branch if one of its spare branches accepts them too.
+    fn warn_about_overlap(&mut self, written: &[View], spare: &[View]) -> Outcome {
+        if !self.is_reporting() || self.pair.reader.part != Part::Branches(Combinator::One) {
+            return Ok(());
+        }
+
+        let pairs = spare
+            .iter()
+            .flat_map(|&reader| written.iter().map(move |&writer| Pair { writer, reader }));
+        for pair in pairs.take(OVERLAP_PROBES_MAX) {
+            if self.holds(pair)? {
+                self.warning(&|| {
+                    "several branches of the reader's oneOf can match the writer's values, which it then rejects; use anyOf".into()
+                });
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// `position` is in the shorter list.
+    fn report_unmatched(&mut self, branches: &Branches, position: usize) -> Outcome {
+        let (role, whole, list) = if branches.is_writer_shorter() {
+            ("writer", self.pair.writer, &branches.writer)
+        } else {
+            ("reader", self.pair.reader, &branches.reader)
+        };
+
         let graphs = self.graphs;
-        let whole = if is_writers { self.pair.writer } else { self.pair.reader };
         let branch =
-            graphs.resolve(branches.get(position).copied().unwrap_or(whole), self.solver.budget)?;
-        let (own, other) = if is_writers { ("writer", "reader") } else { ("reader", "writer") };
+            graphs.resolve(list.get(position).copied().unwrap_or(whole), self.solver.budget)?;
 
         self.problem(&|| {
-            format!(
-                "the {own} has {}, whose branch {position} ({}) has no compatible branch of its own in the {other}",
-                graphs.describe(whole),
-                graphs.describe(branch)
-            )
+            let whole = graphs.describe(whole);
+            let branch = graphs.describe(branch);
+            format!("the {role} has {whole}, whose branch {position} ({branch}) has no compatible counterpart of its own")
         });
         Ok(())
     }
 
-    fn report_combination(&mut self, difference: &str) {
+    fn report_wrong_count(&mut self, branches: &Branches) {
         let Self { graphs, pair, .. } = *self;
+        let describe = |view: View, count: usize| match view.part {
+            Part::Branches(combinator) => format!("{} of {count}", combinator.keyword()),
+            _ => graphs.describe(view),
+        };
 
         self.problem(&|| {
-            let reader = graphs.describe(pair.reader);
-            let writer = graphs.describe(pair.writer);
-            format!("the reader has {reader}, but the writer has {writer}, {difference}")
+            let reader = describe(pair.reader, branches.reader.len());
+            let writer = describe(pair.writer, branches.writer.len());
+            format!("the reader has {reader}, which is narrower than the writer's {writer}")
         });
     }
 
@@ -227,14 +266,6 @@ impl Check<'_, '_, '_> {
 
         Ok(distinct)
     }
-}
-
-/// An intersection must not gain branches, and a union must not lose any.
-fn has_wrong_count(branches: &Branches, writer: Combinator, reader: Combinator) -> bool {
-    let gains = branches.reader.len() > branches.writer.len();
-    let loses = branches.reader.len() < branches.writer.len();
-
-    gains && reader == Combinator::All || loses && writer != Combinator::All
 }
 
 fn kind(part: Part) -> Part {

@@ -4,8 +4,8 @@
 //! their `allOf`, and a list of types is their `anyOf`. Only parts of the same kind are compared with each other.
 
 use super::Outcome;
-use crate::Budget;
 use crate::json::graph::{Applicators, Graph, Node, NodeId, Type};
+use crate::{Budget, TooComplex};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Pair {
@@ -119,7 +119,8 @@ impl<'g> Graphs<'g> {
 
     /// Follows references, and replaces a subschema that has one part with that part.
     pub(super) fn resolve(self, mut view: View, budget: &mut Budget) -> Outcome<View> {
-        loop {
+        // Only dynamic references can form a cycle; the compiler rejects the others.
+        for _ in 0..=self.graph(view).nodes.len() {
             view.part = match view.part {
                 Part::Whole => only_part(self.node(view)),
                 part => part,
@@ -129,6 +130,8 @@ impl<'g> Graphs<'g> {
             budget.spend(1)?;
             view = view.at(target);
         }
+
+        Err(TooComplex)
     }
 
     /// The branches of a resolved view that has a [combinator](Part::combinator).

@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 
 use super::mismatch::{Failure, Rule};
 use super::{Outcome, Validator};
+use crate::TooComplex;
 use crate::json::decimal::Decimal;
 use crate::json::document::{Kind, Value};
 use crate::json::graph::{CountLimits, Draft, Node, NumberRules, StringRules, Type, ValueSet};
@@ -105,7 +106,7 @@ impl<'g> Validator<'g, '_> {
         let patterns = &self.graph.patterns;
 
         patterns.is_match(pattern, text, self.budget).map_err(|error| match error {
-            MatchError::TooComplex => crate::TooComplex.into(),
+            MatchError::TooComplex => TooComplex.into(),
             MatchError::Unsupported(reason) => {
                 Failure::unsupported_pattern(patterns.source(pattern), reason)
             }
