@@ -55,6 +55,9 @@ impl State {
             let is_winner = Offset::from_wire(seq) == Some(offset);
             self.anomalies.add_sequenced(spelling, is_winner);
             if !is_winner {
+                if let KeyKind::Entry(key) = key.kind {
+                    self.spellings.add_discarded(key, spelling);
+                }
                 return Ok(());
             }
         }

@@ -98,6 +98,11 @@ impl Spellings {
         }
     }
 
+    /// Notes a record that lost a race in Redpanda, but that other registries would apply.
+    pub(super) fn add_discarded(&mut self, key: EntryKey, bytes: &[u8]) {
+        self.foreign.insert(Spelling { key, bytes: bytes.into() });
+    }
+
     /// Notes a tombstone.
     pub(super) fn remove(&mut self, key: EntryKey, bytes: &[u8], entry_existed: bool) {
         let is_foreign = key.encode() != bytes;

@@ -1,0 +1,147 @@
+//! The bounds on sizes, references and work.
+
+use ottla_registry::Record;
+use ottla_registry::limits::{BODY_BYTES_MAX, CONTEXTS_MAX, CONTRACT_BYTES_MAX, NAME_BYTES_MAX};
+use ottla_serdes::limits::{IMPORTS_MAX, TEXT_BYTES_MAX};
+use serde_json::{Value, json};
+
+use crate::harness::Registry;
+use crate::script::run;
+
+fn store(registry: &mut Registry, subject: &str, version: usize, value: &Value) {
+    let key = json!({"keytype": "SCHEMA", "subject": subject, "version": version, "magic": 1});
+    assert!(registry.append(Record::new(key.to_string().into(), Some(value.to_string().into()))));
+}
+
+#[test]
+fn rejects_oversized_requests() {
+    let name = "n".repeat(NAME_BYTES_MAX + 1);
+    let reference = json!({"name": "n", "subject": "s", "version": 1});
+
+    for (subject, body, code) in [
+        ("s", " ".repeat(BODY_BYTES_MAX + 1), 42209),
+        ("s", format!(r#"{{"schema":"{}"}}"#, "x".repeat(TEXT_BYTES_MAX + 1)), 42209),
+        ("s", json!({"references": vec![reference; IMPORTS_MAX + 1]}).to_string(), 42209),
+        (
+            "s",
+            json!({"references": [{"name": name, "subject": "s", "version": 1}]}).to_string(),
+            42209,
+        ),
+        (
+            "s",
+            json!({"metadata": {"sensitive": ["x".repeat(CONTRACT_BYTES_MAX)]}}).to_string(),
+            42209,
+        ),
+        ("s", format!(r#"{{"x":{}"#, "[".repeat(100_000)), 400),
+        (&name, json!({"schema": "\"int\""}).to_string(), 42208),
+    ] {
+        let url = format!("/subjects/{subject}/versions");
+        let error = Registry::default().send("POST", &url, &body).unwrap_err();
+        assert_eq!(error.code(), code, "{error}");
+    }
+}
+
+#[test]
+fn full_registry_accepts_only_known_schemas() {
+    let mut registry = run("POST /subjects/s/versions $INT => ok");
+    registry.settings.text_bytes_max = registry.state.stats().text_bytes + 1;
+
+    registry.run(
+        r#"
+        POST /subjects/t/versions $EMPTY => error 42209 all schemas together
+        POST /subjects/t/versions $INT => {"id":1}
+        "#,
+    );
+}
+
+#[test]
+fn limits_the_number_of_contexts() {
+    let mut registry = Registry::default();
+    for index in 0..CONTEXTS_MAX {
+        store(&mut registry, &format!(":.c{index}:s"), 1, &json!({"id": 1, "schema": "\"int\""}));
+    }
+
+    registry.run(
+        "
+        POST /subjects/:.new:s/versions $INT => error 42209 contexts
+        POST /subjects/:.c1:t/versions $INT => ok
+        POST /subjects/t/versions $INT => ok
+        ",
+    );
+}
+
+#[test]
+fn reference_cycles_end_and_long_chains_are_rejected() {
+    let mut registry = Registry::default();
+    let mut link = |subject, version: usize, id, target: usize| {
+        let reference =
+            json!({"name": format!("n{target}"), "subject": subject, "version": target});
+        let value =
+            json!({"id": id, "schemaType": "JSON", "schema": "{}", "references": [reference]});
+        store(&mut registry, subject, version, &value);
+    };
+
+    link("cycle", 1, 1, 2);
+    link("cycle", 2, 2, 1);
+    for version in 1..=2 * IMPORTS_MAX {
+        link("chain", version, version + 2, version + 1);
+    }
+
+    registry.run(
+        "
+        GET /schemas/ids/1?format=resolved => ok
+        GET /schemas/ids/3?format=resolved => error 42209
+        GET /schemas/ids/3 => ok
+        DELETE /subjects/cycle => [1,2]
+        ",
+    );
+}
+
+#[test]
+fn bounds_the_work_for_many_large_versions() {
+    let mut registry = Registry::default();
+    // The metadata counts as work, but is quicker to handle in a test than a long text.
+    let metadata =
+        json!({"tags": {"path": (0..30_000).map(|it| it.to_string()).collect::<Vec<_>>()}});
+    store(&mut registry, "s", 1, &json!({"id": 1, "schema": "\"int\"", "metadata": metadata}));
+    for version in 2..=70 {
+        store(&mut registry, "s", version, &json!({"id": 1, "schema": "\"int\""}));
+    }
+
+    registry.run(
+        r#"
+        POST /subjects/s {"schema":"\"long\"","metadata":{}} => error 40403 the nearest is version 70
+        POST /compatibility/subjects/s/versions {"schema":"\"long\""} => {"is_compatible":true}
+        PUT /config/s {"compatibility":"BACKWARD_TRANSITIVE"} => ok
+        POST /compatibility/subjects/s/versions {"schema":"\"long\""} => error 42209 not transitive
+        "#,
+    );
+}
+
+#[test]
+fn bounds_the_records_of_one_write() {
+    let mut registry = Registry::default();
+    let subject = "s".repeat(4000);
+    for version in 1..=1050 {
+        store(&mut registry, &subject, version, &json!({"id": 1, "schema": "\"int\""}));
+    }
+
+    registry.run(&format!(
+        "
+        DELETE /subjects/{subject} => ok
+        DELETE /subjects/{subject}?permanent=true => error 42209 one at a time
+        DELETE /subjects/{subject}/versions/1?permanent=true => 1
+        "
+    ));
+}
+
+#[test]
+fn lists_at_most_a_thousand_schemas() {
+    let mut registry = Registry::default();
+    for version in 1..=1005 {
+        store(&mut registry, "s", version, &json!({"id": 1, "schema": "\"int\""}));
+    }
+
+    assert_eq!(registry.get("/schemas?limit=5000").as_array().unwrap().len(), 1000);
+    assert_eq!(registry.get("/schemas?offset=1000").as_array().unwrap().len(), 5);
+}
