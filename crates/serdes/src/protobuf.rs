@@ -37,8 +37,9 @@ use crate::{Budget, Comparison, Import, Origin, PayloadError, SchemaError, TooCo
 const NAME_BYTES_MAX: usize = 1024;
 /// The limit on what full names and indentation expand a schema to.
 const EXPANDED_BYTES_MAX: usize = 8 << 20;
-/// How many times longer than a descriptor its text may be.
+/// How many times longer than a descriptor its text may be, beyond [`DESCRIPTOR_SLACK_BYTES`].
 const DESCRIPTOR_GROWTH_MAX: usize = 16;
+const DESCRIPTOR_SLACK_BYTES: usize = 64 << 10;
 
 #[derive(Debug)]
 pub(crate) struct ProtobufSchema {
@@ -71,20 +72,23 @@ impl ProtobufSchema {
         if origin == Origin::New {
             check::check(&file, &imported, &linked).map_err(SchemaError::Invalid)?;
         }
-        if linked.has_unknown_type {
+
+        let lacks_meta = text.contains("(confluent.") && !imported.contains("confluent/meta.proto");
+        if linked.has_unknown_type || lacks_meta {
             imported.load_all(imports)?;
             linked = link::link(&file, &imported)?;
         }
 
         // What is stored must be short enough to be parsed again.
         let bytes_max = if origin == Origin::New { TEXT_BYTES_MAX } else { EXPANDED_BYTES_MAX };
-        if render_within(&file, bytes_max)?.is_empty() && origin == Origin::New {
-            return Err(SchemaError::Invalid("the schema is empty".to_owned()));
-        }
+        render_within(&file, bytes_max)?;
         let normalized =
             normalize::normalize(&file, &linked.types).ok_or_else(|| too_long(bytes_max))?;
         let normalized = render_within(&normalized, bytes_max)?;
 
+        if normalized.is_empty() && origin == Origin::New {
+            return Err(SchemaError::Invalid("the schema is empty".to_owned()));
+        }
         Ok(Self { file: Box::new(file), types: linked.types, normalized })
     }
 
@@ -179,10 +183,8 @@ fn read_file(text: &str, origin: Origin) -> Result<File, SchemaError> {
     let file = from_descriptor::decode(&bytes)?;
 
     // The text is what gets stored, so it decides what the schema means. The bound keeps imports linear in their size.
-    parse::parse(
-        &render_within(&file, text.len() * DESCRIPTOR_GROWTH_MAX + NAME_BYTES_MAX)?,
-        origin,
-    )
+    let bytes_max = text.len() * DESCRIPTOR_GROWTH_MAX + DESCRIPTOR_SLACK_BYTES;
+    parse::parse(&render_within(&file, bytes_max)?, origin)
 }
 
 fn render_within(file: &File, bytes_max: usize) -> Result<String, SchemaError> {

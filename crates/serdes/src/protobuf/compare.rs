@@ -87,7 +87,7 @@ impl Comparer<'_> {
         Ok(())
     }
 
-    /// Pairs the messages that are declared in one scope.
+    /// Pairs the writer's messages of one scope with the reader's definitions there.
     fn declarations(&mut self, readers: &[NodeId], writers: &[NodeId]) -> Result<(), TooComplex> {
         let Self { reader, writer, .. } = *self;
         let names = readers.iter().map(|&it| reader[it].name());
@@ -96,7 +96,12 @@ impl Comparer<'_> {
 
         for &id in writers {
             let message = &writer[id];
-            match by_name.get(message.name()) {
+            // Of a stored schema's messages with one name, the last counts.
+            if message.parent.and_then(|it| writer.child(it, message.name())) != Some(id) {
+                continue;
+            }
+
+            match by_name.get(message.name()).filter(|&&it| is_declared_message(&reader[it])) {
                 Some(&own) => self.enqueue(own, id),
                 None if message.kind == NodeKind::MapEntry => {}
                 None => self.result.add_problem(|| {
@@ -128,6 +133,16 @@ impl Comparer<'_> {
             self.spend(texts.chain(message.oneofs.iter().map(String::as_str)))?;
         }
 
+        self.field_sets(reader, writer)?;
+        self.removed_oneof_members(reader, writer);
+        self.newly_exclusive_fields(reader, writer);
+
+        // A group counts too, since it is a nested message once it has been sent as a descriptor.
+        let nested: Vec<NodeId> = reader.children.values().copied().collect();
+        self.declarations(&nested, &writer.messages)
+    }
+
+    fn field_sets(&mut self, reader: &Node, writer: &Node) -> Result<(), TooComplex> {
         let by_name = reader.fields_by_name();
         for field in &writer.fields {
             let place = Place { message: writer, field };
@@ -141,9 +156,8 @@ impl Comparer<'_> {
                 None => {}
             }
 
-            if let Some(own) =
-                by_name.get(field.name.as_str()).filter(|it| it.number != field.number)
-            {
+            let is_kept = reader.field(field.number).is_some_and(|it| it.name == field.name);
+            if !is_kept && let Some(own) = by_name.get(field.name.as_str()) {
                 self.warning(place, || {
                     format!("the reader numbers it {}, and so misses its values", own.number)
                 });
@@ -158,10 +172,7 @@ impl Comparer<'_> {
                 });
             }
         }
-
-        self.removed_oneof_members(reader, writer);
-        self.newly_exclusive_fields(reader, writer);
-        self.declarations(&reader.messages, &writer.messages)
+        Ok(())
     }
 
     /// A member may be removed only with its whole oneof.
@@ -259,7 +270,8 @@ impl Comparer<'_> {
                     if !holds_all(own, other) {
                         self.warning(place, || {
                             let own = &reader.type_name;
-                            format!("the reader's type {own} cannot hold every value of the writer's type {}", writer.type_name)
+                            let other = &writer.type_name;
+                            format!("the reader's type {own} cannot hold every value of the writer's type {other}")
                         });
                     }
                     true
@@ -359,6 +371,10 @@ impl Place<'_> {
             self.message.full_name, self.field.name, self.field.number
         )
     }
+}
+
+fn is_declared_message(node: &Node) -> bool {
+    node.kind == NodeKind::Message || (node.kind == NodeKind::MapEntry && !node.is_implied)
 }
 
 /// The type of a field, with full names.

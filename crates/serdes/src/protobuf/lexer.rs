@@ -4,12 +4,17 @@ use super::{NAME_BYTES_MAX, literal};
 use crate::limits::DEPTH_MAX;
 use crate::{Origin, SchemaError};
 
+const LOOKUPS_MIN: usize = 100_000;
+const LOOKUPS_PER_BYTE: usize = 2;
+
 /// A position in the tokens of a text. A token is a word, a quoted string or one other character; the end is empty.
 pub(super) struct Tokens<'a> {
     text: &'a str,
     /// The next two tokens.
     ahead: [Token<'a>; 2],
     depth: usize,
+    /// Each part of a relative name may be looked up in every enclosing scope. This bounds their product.
+    lookups_left: usize,
     origin: Origin,
 }
 
@@ -23,7 +28,8 @@ impl<'a> Tokens<'a> {
     pub(super) fn new(text: &'a str, origin: Origin) -> Self {
         let first = scan(text, 0);
         let second = scan(text, first.offset + first.text.len());
-        Self { text, ahead: [first, second], depth: 0, origin }
+        let lookups_left = LOOKUPS_MIN + text.len() * LOOKUPS_PER_BYTE;
+        Self { text, ahead: [first, second], depth: 0, lookups_left, origin }
     }
 
     pub(super) fn peek(&self) -> &'a str {
@@ -101,6 +107,12 @@ impl<'a> Tokens<'a> {
                 return Ok(name);
             }
             name.push('.');
+
+            if !name.starts_with('.') {
+                let left = self.lookups_left.checked_sub(self.depth);
+                let message = "too many dotted names are nested this deeply; begin them with a dot";
+                self.lookups_left = left.ok_or_else(|| self.too_large(message))?;
+            }
         }
     }
 

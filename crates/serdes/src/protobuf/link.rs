@@ -8,7 +8,9 @@ use super::scalar::Scalar;
 use super::types::{Framing, Kind, Member, NodeId, NodeKind, Types};
 use super::{EXPANDED_BYTES_MAX, NAME_BYTES_MAX};
 use crate::SchemaError;
-use crate::limits::DEPTH_MAX;
+
+/// Each is a scope in which names are looked up.
+const PACKAGE_PARTS_MAX: usize = 32;
 
 pub(super) struct Linked {
     pub(super) types: Types,
@@ -70,9 +72,9 @@ enum Source<'a> {
 impl<'a> Linker<'a> {
     /// Sets the package, and returns the top-level messages.
     fn declare_file(&mut self, file: &'a File) -> Result<Vec<NodeId>, SchemaError> {
-        if file.package.split('.').count() > DEPTH_MAX {
+        if file.package.split('.').count() > PACKAGE_PARTS_MAX {
             return Err(SchemaError::TooLarge(format!(
-                "a package has more than {DEPTH_MAX} parts"
+                "a package has more than {PACKAGE_PARTS_MAX} parts"
             )));
         }
 

@@ -109,6 +109,9 @@ pub(super) fn escape_bytes(bytes: &[u8]) -> String {
     for &byte in bytes {
         match byte {
             b'\\' | b'\'' | b'"' => literal.extend(['\\', char::from(byte)]),
+            b'\n' => literal += "\\n",
+            b'\r' => literal += "\\r",
+            b'\t' => literal += "\\t",
             b' '..=b'~' => literal.push(char::from(byte)),
             _ => literal += &format!("\\{byte:03o}"),
         }

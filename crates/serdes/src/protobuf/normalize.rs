@@ -158,6 +158,8 @@ impl<'a> Normalizer<'a> {
         let mut by_name: BTreeMap<String, Vec<Setting>> = BTreeMap::new();
         for mut setting in mem::take(options) {
             if self.qualify_extension(&mut setting.key) {
+                // Confluent drops the parentheses of the inner keys.
+                setting.path.iter_mut().for_each(|it| it.is_extension = false);
                 setting.value = setting.nested_value();
                 setting.path.clear();
             }

@@ -281,7 +281,7 @@ impl Printer {
         self.depth += 1;
         for (index, item) in items.iter().enumerate() {
             print(self, item);
-            self.line(if index + 1 < items.len() { "," } else { "" });
+            self.line(if index + 1 == items.len() { "" } else { "," });
         }
         self.depth -= 1;
 

@@ -2,3 +2,4 @@
 
 mod avro;
 mod json;
+mod protobuf;
