@@ -17,6 +17,7 @@ mod render;
 mod resolver;
 mod uri;
 mod validator;
+mod vocabulary;
 
 use self::document::{Document, Value};
 use self::graph::{Graph, NodeId};

@@ -4,6 +4,8 @@
 //! registry uses Java's expressions, so a leading `(?i)`, `\A` and `\z` work too, and Java's other syntax is
 //! unsupported rather than invalid.
 
+use std::ops::RangeInclusive;
+
 use super::parser::{read_hex, read_utf16};
 
 const SOURCE_BYTES_MAX: usize = 32 << 10;
@@ -27,6 +29,8 @@ pub(super) struct Clause {
     pub(super) must_match: bool,
     /// An upper estimate of the automaton's states that are active at once.
     pub(super) active_states: usize,
+    /// The number of characters that the text must also have.
+    pub(super) length: Option<RangeInclusive<usize>>,
 }
 
 pub(super) enum TranslateError {
@@ -48,6 +52,11 @@ pub(super) fn translate(source: &str) -> Outcome<Vec<Clause>> {
     let mut clauses = if is_anchored { translator.leading_lookaheads()? } else { Vec::new() };
     let has_lookaheads = !clauses.is_empty();
 
+    if is_anchored && let Some(clause) = translator.counted_class() {
+        clauses.push(clause);
+        return Ok(clauses);
+    }
+
     translator.out.push_str(if is_anchored { "^" } else { "" });
     let mut active_states = translator.sequence(0, is_anchored)?;
 
@@ -64,7 +73,7 @@ pub(super) fn translate(source: &str) -> Outcome<Vec<Clause>> {
         return Err(TranslateError::Invalid("the pattern has an unmatched )"));
     }
 
-    clauses.push(Clause { regex: translator.out, must_match: true, active_states });
+    clauses.push(Clause { regex: translator.out, must_match: true, active_states, length: None });
     Ok(clauses)
 }
 
@@ -99,16 +108,32 @@ impl Translator<'_> {
 
             self.out.push('^');
             let active_states = self.group_body(0)?;
-            clauses.push(Clause {
-                regex: std::mem::take(&mut self.out),
-                must_match,
-                active_states,
-            });
+            let regex = std::mem::take(&mut self.out);
+            clauses.push(Clause { regex, must_match, active_states, length: None });
 
             if self.repetition()?.is_some() {
                 return Err(TranslateError::Unsupported("it repeats a lookahead"));
             }
         }
+    }
+
+    /// Translates a rest such as `\p{L}{1,255}$` without its count, which would copy a large automaton many times.
+    fn counted_class(&self) -> Option<Clause> {
+        if !self.rest.starts_with(['[', '.', '\\']) || is_escaped_assertion(self.rest) {
+            return None;
+        }
+
+        let mut attempt = Translator { out: "^".to_owned(), ..*self };
+        attempt.atom(0).ok()?;
+        let Repetition { min, max } = attempt.counted_repetition()?;
+        let length = min..=max.unwrap_or(usize::MAX);
+
+        (attempt.rest == "$" && !length.is_empty()).then(|| Clause {
+            regex: attempt.out + "*$",
+            must_match: true,
+            active_states: 2,
+            length: Some(length),
+        })
     }
 
     fn alternatives(&mut self, depth: usize) -> Outcome<usize> {
@@ -391,4 +416,8 @@ impl Translator<'_> {
         self.rest = rest.unwrap_or(self.rest);
         rest.is_some()
     }
+}
+
+fn is_escaped_assertion(pattern: &str) -> bool {
+    pattern.strip_prefix('\\').is_some_and(|it| it.starts_with(['b', 'B', 'A', 'z']))
 }

@@ -4,6 +4,7 @@
 //! budget, because a payload's verdict must not depend on whether it is the first.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::{Arc, OnceLock};
 
 use regex::{Regex, RegexBuilder};
@@ -47,6 +48,7 @@ struct Matcher {
     regex: Regex,
     must_match: bool,
     active_states: usize,
+    length: Option<RangeInclusive<usize>>,
 }
 
 pub(super) enum MatchError {
@@ -99,7 +101,9 @@ impl Patterns {
             let advances = matcher.active_states.saturating_mul(text.len() + 1);
             budget.spend(1 + advances / STATE_ADVANCES_PER_STEP)?;
 
-            if matcher.regex.is_match(text) != matcher.must_match {
+            let has_length =
+                matcher.length.as_ref().is_none_or(|it| it.contains(&text.chars().count()));
+            if !has_length || matcher.regex.is_match(text) != matcher.must_match {
                 return Ok(false);
             }
         }
@@ -133,6 +137,7 @@ fn compile_clause(clause: &Clause, bytes_max: usize) -> Result<Matcher, &'static
             regex,
             must_match: clause.must_match,
             active_states: clause.active_states,
+            length: clause.length.clone(),
         }),
         Err(regex::Error::CompiledTooBig(_)) => Err(TOO_LARGE),
         Err(_) => Err("it has an unknown Unicode property or too large a count"),

@@ -150,7 +150,7 @@ fn patterns_pay_for_their_worst_case() {
     let check = |pattern: &str| validate(&parse(&format!("{{'pattern':'{pattern}'}}")), &text);
 
     assert_eq!(check("^(a+)+$"), Ok(()));
-    assert_eq!(check("^[a-z]{1,4000}$"), Ok(()));
+    assert_eq!(check("^a[a-z]{1,4000}$"), Ok(()));
     assert_eq!(check("a[ab]{2500}"), Err(PayloadError::TooComplex));
 }
 

@@ -64,6 +64,9 @@ fn each_keyword_accepts_and_rejects() {
 fn patterns_follow_ecma_262() {
     for [pattern, matching, other] in [
         ["b", "abc", "ac"],
+        [r"^[\p{L} ]{2,9999}$", "é é", "é"],
+        [r"^.{1,2}$", "😀😀", "abc"],
+        [r"^\d{2,}$", "123", "12a"],
         [r"^\d+$", "42", "٤٢"],
         [r"^a$", "a", "a\n"],
         [r"^\w\W\s\S$", "_é\u{feff}a", "éé a"],
