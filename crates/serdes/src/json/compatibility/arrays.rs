@@ -107,7 +107,9 @@ impl Check<'_, '_, '_> {
     fn warn_about_arrays(&mut self, writer: &ArrayRules, reader: &ArrayRules) -> Outcome {
         if writer.tuple.is_none() && writer.additional.is_some() && reader.tuple.is_some() {
             self.warning(&|| {
-                "the writer's additionalItems has no effect without a tuple, so the reader may reject its items".into()
+                "the writer's additionalItems has no effect without a tuple, so the reader may \
+                 reject its items"
+                    .into()
             });
         }
 

@@ -76,7 +76,10 @@ impl<'g> Check<'_, 'g, '_> {
         if reader.required.contains(name) && !self.has_default(schema) {
             self.problem(&|| {
                 let name = Quoted(name);
-                format!("the reader requires the property {name} without a default, but the writer does not declare it")
+                format!(
+                    "the reader requires the property {name} without a default, but the writer \
+                     does not declare it"
+                )
             });
         } else if model == ContentModel::Open && !is_anything && !self.is_lenient() {
             if self.is_reporting() {
@@ -221,7 +224,11 @@ impl<'g> Check<'_, 'g, '_> {
             && self.content_model(self.pair.reader, undeclared(reader))? != ContentModel::Open
         {
             self.warning(&|| {
-                format!("the reader lacks the writer's patternProperties {}, and may reject such properties", Quoted(source))
+                let source = Quoted(source);
+                format!(
+                    "the reader lacks the writer's patternProperties {source}, and may \
+                     reject such properties"
+                )
             });
         }
         Ok(())

@@ -183,7 +183,9 @@ impl Check<'_, '_, '_> {
         for pair in pairs.take(OVERLAP_PROBES_MAX) {
             if self.holds(pair)? {
                 self.warning(&|| {
-                    "several branches of the reader's oneOf can match the writer's values, which it then rejects; use anyOf".into()
+                    "several branches of the reader's oneOf can match the writer's values, which \
+                     it then rejects; use anyOf"
+                        .into()
                 });
                 break;
             }
@@ -206,7 +208,10 @@ impl Check<'_, '_, '_> {
         self.problem(&|| {
             let whole = graphs.describe(whole);
             let branch = graphs.describe(branch);
-            format!("the {role} has {whole}, whose branch {position} ({branch}) has no compatible counterpart of its own")
+            format!(
+                "the {role} has {whole}, whose branch {position} ({branch}) has no compatible \
+                 counterpart of its own"
+            )
         });
         Ok(())
     }

@@ -100,12 +100,14 @@ impl<'g> Validator<'g, '_> {
         let mut count = 0;
         let mut required_count = 0;
 
+        // Scalars come first: one of them usually rules out the wrong branches of a recursive union, which would
+        // otherwise each descend into the same children.
         for (position, member) in object.members().enumerate() {
             self.budget.spend(text_steps(member.key.text()))?;
             count += 1;
             required_count += usize::from(rules.required.contains(&*member.name));
 
-            if self.check_member(rules, &member)? {
+            if !member.value.is_container() && self.check_member(rules, &member)? {
                 marks.set(position);
             }
         }
@@ -117,6 +119,12 @@ impl<'g> Validator<'g, '_> {
         if required_count < rules.required.len() || has_dependencies {
             self.budget.spend(sorting_steps(count))?;
             self.check_presence(rules, object, marks)?;
+        }
+
+        for (position, member) in object.members().enumerate() {
+            if member.value.is_container() && self.check_member(rules, &member)? {
+                marks.set(position);
+            }
         }
         Ok(())
     }

@@ -118,8 +118,12 @@ impl<'g> Union<'g> {
     }
 
     fn add_mismatch(&mut self, mismatch: Mismatch<'g>) {
-        let has_right_type = !matches!(mismatch.rule, Rule::Type(_) | Rule::Forbidden);
-        let progress = 2 * mismatch.path.len() + usize::from(has_right_type);
+        let progress = match (&mismatch.rule, mismatch.path.len()) {
+            (Rule::Type(_) | Rule::Forbidden, 0) => 0,
+            // This is usually the property that selects the branch.
+            (Rule::NotListed { .. }, 1) => 1,
+            (_, depth) => 2 + depth,
+        };
 
         match progress.cmp(&self.best_progress) {
             Ordering::Less => {}

@@ -100,6 +100,16 @@ fn exponential_schemas_are_compared_by_pairs_and_not_validated() {
 }
 
 #[test]
+fn recursive_union_with_a_selecting_property_is_validated_in_linear_time() {
+    let branch =
+        |kind| format!("{{'properties':{{'child':{{'$ref':'#'}},'kind':{{'const':{kind}}}}}}}");
+    let schema = parse(&format!("{{'type':'object','oneOf':[{}]}}", list(5, &branch)));
+    let payload = format!("{}{{'kind':0}}{}", "{'child':".repeat(50), ",'kind':4}".repeat(50));
+
+    assert_eq!(validate(&schema, &payload), Ok(()));
+}
+
+#[test]
 fn wide_unions_are_linear_in_order_and_budgeted_out_of_order() {
     let union = |branch: &dyn Fn(usize) -> usize| {
         parse(&format!("{{'oneOf':[{}]}}", list(1000, &|it| format!("{{'const':{}}}", branch(it)))))

@@ -35,6 +35,7 @@ const CASES: &str = r"
     {'anyOf':[{'type':'null'},{'type':'string'}]} | 'a' | 1 | no branch of anyOf
     {'oneOf':[{'type':'null'},{'items':{'minimum':1}}]} | [1] | [0] | at $[0]: the number violates minimum 1
     {'oneOf':[{'minimum':1},{'maximum':2}]} | 3 | 2 | several branches of oneOf
+    {'oneOf':[{'properties':{'kind':{'const':1}}},{'required':['a']}]} | {'kind':1} | {'kind':2} | 'a' is missing
     {'not':{'type':'null'}} | 1 | null | under not
     {'if':{'minimum':0},'then':{'multipleOf':2},'else':{'multipleOf':3}} | -3 | 3 | multipleOf 2
     {'$ref':'#/a','a':{'minimum':1},'maximum':1} | 2 | 0 | minimum 1
