@@ -9,11 +9,13 @@ mod capped_min_isr;
 mod finding;
 mod health;
 mod internal_topics;
+mod listeners;
 mod mixed;
 mod observations;
 mod observe;
 mod partitions;
 mod quorum;
+mod replication;
 pub(crate) mod service;
 mod storage;
 #[cfg(test)]
@@ -30,6 +32,7 @@ pub(crate) use finding::check;
 pub use finding::{Finding, Gap, GapKind, Severity, Unchecked};
 pub use health::{Health, check_health};
 pub use mixed::{LEADERLESS_ADVICE, MIXED_BROKERS_ADVICE, MIXED_QUORUM_ADVICE};
+pub use observations::Vantage;
 pub(crate) use observations::{Contact, Observations, QuorumState};
 pub(crate) use observe::observe;
 pub(crate) use quorum::lags;
@@ -49,6 +52,8 @@ struct Cause {
     finding: Finding,
     /// The brokers that it affects.
     brokers: BTreeSet<NodeId>,
+    /// The brokers that work, except that their followers cannot fetch from them.
+    leaders: BTreeSet<NodeId>,
     symptoms: Vec<Finding>,
 }
 
@@ -64,6 +69,8 @@ pub(crate) fn diagnose(observed: &Observations) -> Diagnosis {
     quorum::check_conflict(observed, &mut causes);
     storage::check(observed, &mut causes);
     brokers::check(observed, &mut causes);
+    listeners::check(observed, &mut causes);
+    replication::check(observed, &mut causes);
     quorum::check_leader(observed, &mut causes);
     partitions::check(observed, &mut causes);
     internal_topics::check(observed, &mut causes);
@@ -71,6 +78,8 @@ pub(crate) fn diagnose(observed: &Observations) -> Diagnosis {
 
     let unchecked = [
         (check::PARTITIONS, partitions::min_isr_gap(&observed.min_isr)),
+        (check::ELIGIBLE_REPLICAS, partitions::eligible_gap(observed)),
+        (check::ADVERTISED_LISTENER, listeners::gap(observed)),
         (check::INTERNAL_TOPICS, internal_topics::gap(observed)),
         (check::QUORUM, quorum::gap(observed)),
         (check::REASSIGNMENTS, observed.reassignments.as_ref().err().cloned()),
@@ -98,7 +107,32 @@ impl Diagnosis {
 
 impl Causes {
     fn add_cause(&mut self, finding: Finding, brokers: BTreeSet<NodeId>) {
-        self.0.push(Cause { finding, brokers, symptoms: Vec::new() });
+        self.0.push(Cause { finding, brokers, leaders: BTreeSet::new(), symptoms: Vec::new() });
+    }
+
+    /// Adds a cause that keeps followers from fetching from `leaders`, and returns its index.
+    fn add_leader_cause(&mut self, finding: Finding, leaders: BTreeSet<NodeId>) -> usize {
+        self.0.push(Cause { finding, brokers: BTreeSet::new(), leaders, symptoms: Vec::new() });
+        self.0.len() - 1
+    }
+
+    /// Records that the cause with this index affects `broker`.
+    fn explain_broker(&mut self, cause: usize, broker: NodeId) {
+        if let Some(cause) = self.0.get_mut(cause) {
+            cause.brokers.insert(broker);
+        }
+    }
+
+    /// Records that the cause with this index keeps followers from fetching from `leader`.
+    fn explain_leader(&mut self, cause: usize, leader: NodeId) {
+        if let Some(cause) = self.0.get_mut(cause) {
+            cause.leaders.insert(leader);
+        }
+    }
+
+    /// The index of the first cause that keeps followers from fetching from `leader`.
+    fn find_leader(&self, leader: NodeId) -> Option<usize> {
+        self.0.iter().position(|cause| cause.leaders.contains(&leader))
     }
 
     /// The index of the first cause that affects one of `brokers`.

@@ -5,6 +5,7 @@
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser};
+use ottla_admin::diagnosis::Vantage;
 use ottla_admin::{Exit, Failure};
 use ottla_client::Admin;
 use ottla_types::{LocalBoxFuture, Secret};
@@ -115,6 +116,7 @@ enum ClientCommand {
 pub struct EmbeddedCommand {
     command: ClientCommand,
     changes_cluster: bool,
+    vantage: Vantage,
 }
 
 impl EmbeddedCommand {
@@ -150,7 +152,14 @@ impl EmbeddedCommand {
         Ok(Self {
             changes_cluster: *effect == Effect::Changes && !ids.contains(&"dry_run"),
             command: ClientCommand::from_arg_matches(&matches).map_err(usage_failure)?,
+            vantage: Vantage::Client,
         })
+    }
+
+    /// Declares that the program is a broker, so that `cluster health` checks all listeners.
+    #[must_use]
+    pub fn in_broker(self) -> Self {
+        Self { vantage: Vantage::Broker, ..self }
     }
 
     /// Whether the command may change the cluster.
@@ -166,7 +175,7 @@ impl EmbeddedCommand {
         output: SharedOutput,
     ) -> LocalBoxFuture<'static, Exit> {
         Box::pin(async move {
-            let connection = &ConnectionArgs::with_admin(admin);
+            let connection = &ConnectionArgs::with_admin(admin.clone());
             let terminal = Terminal::embedded();
 
             let run = async {
@@ -174,6 +183,9 @@ impl EmbeddedCommand {
                     ClientCommand::Acl(it) => Box::pin(acl::run(it, connection, terminal)).await,
                     ClientCommand::Broker(it) => {
                         Box::pin(broker::run(it, connection, terminal)).await
+                    }
+                    ClientCommand::Cluster(cluster::ClusterCommand::Health) => {
+                        Box::pin(cluster::health::run(&admin, self.vantage, terminal)).await
                     }
                     ClientCommand::Cluster(it) => {
                         Box::pin(cluster::run(it, connection, terminal)).await

@@ -339,8 +339,8 @@ impl ClientError {
 
         match self {
             _ if self.lacks_controller() => Some(
-                "This request needs the active controller. Check that a majority of the controllers are running and \
-                 can reach each other; a controller without a leader logs the voters that it cannot reach."
+                "This request needs the active controller. Either a majority of the controllers are down or cannot reach \
+                 each other, or the broker that was asked is cut off from them; `ottla doctor` shows which."
                     .to_owned(),
             ),
             // Take the hint from an address that accepted the connection: its error is more informative.
@@ -445,8 +445,8 @@ pub fn hint(code: ErrorCode) -> Option<&'static str> {
             "No in-sync replica is online; `ottla topic describe` shows the replica assignment."
         }
         ErrorCode::RequestTimedOut => {
-            "The brokers are slow, or a replica or a majority of the controllers is down. Run `ottla doctor` to \
-             check, or raise --timeout."
+            "The brokers are slow or cut off, or a replica or a majority of the controllers is down. Run `ottla \
+             doctor` to check, or raise --timeout."
         }
         ErrorCode::KafkaStorageError => {
             "The broker's disk is full or has failed, or it is out of file descriptors; `ottla doctor` shows which. For \
@@ -469,8 +469,8 @@ pub fn hint(code: ErrorCode) -> Option<&'static str> {
             "`ottla topic describe --offsets` shows the valid offset range."
         }
         ErrorCode::NotController => {
-            "The active controller changed; try again. If this persists, check that a majority of the controllers \
-             are running."
+            "The active controller changed; try again. If this persists, a majority of the controllers are down, or \
+             the broker is cut off from them; `ottla doctor` shows which."
         }
         _ => return crate::permission::grant_hint(code),
     })
@@ -555,6 +555,7 @@ mod tests {
         ] {
             let hint = error.hint().unwrap_or_default();
             assert_eq!(hint.contains("needs the active controller"), expected, "{error:?}");
+            assert_eq!(hint.contains("cut off from them; `ottla doctor`"), expected, "{error:?}");
         }
     }
 

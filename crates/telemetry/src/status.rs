@@ -42,6 +42,21 @@ impl Telemetry {
         errors.into_iter().map(|(leader, error)| json!([leader.0, error])).collect()
     }
 
+    /// The advertised addresses of all registered brokers. `current` is the listener that received the request.
+    pub fn listeners_status(&self, current: &str) -> Value {
+        let image = self.node.image.load();
+        let mut endpoints = Vec::new();
+
+        for broker in image.brokers().values() {
+            endpoints.extend(broker.listeners.iter().map(|it| {
+                json!({"broker": broker.id.0, "listener": it.name, "host": it.host, "port": it.port})
+            }));
+        }
+
+        let config = self.node.config.load();
+        json!({"current": current, "interBroker": config.listeners.inter_broker, "endpoints": endpoints})
+    }
+
     /// What a broker that has not registered yet is waiting for, or what keeps a controller from the quorum. The text
     /// names no address, because the probes that return it are unauthenticated.
     pub fn describe_startup_wait(&self) -> Option<String> {

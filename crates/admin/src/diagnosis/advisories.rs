@@ -9,7 +9,9 @@ use ottla_planner::{Broker, Cluster, Goal, Liveness, Plan};
 use ottla_types::NodeId;
 
 use super::capped_min_isr::find_capped_min_isr;
-use super::{Finding, Gap, Observations, Problem, Severity, Unchecked, check, mixed};
+use super::{
+    Finding, Gap, Observations, Problem, QuorumState, Severity, Unchecked, check, listeners, mixed,
+};
 use crate::reassignment::snapshot;
 
 /// A broker is imbalanced if balancing would change its load by over a fifth, and by at least these amounts. Comparing
@@ -24,15 +26,13 @@ pub(super) async fn fetch_advisories(
     observed: &Observations,
     is_healthy: bool,
 ) -> (Vec<Finding>, Vec<Unchecked>) {
-    // Without a controller, the requests below would only delay the report.
-    let Some(quorum) = observed.quorum() else { return (Vec::new(), Vec::new()) };
-
     let runs_ottla = observed.runs_ottla();
     let mixed = mixed::check_brokers(&runs_ottla);
     // An unhealthy cluster should be repaired before it is balanced, and a canary should not get a full share.
     let checks_balance = is_healthy && mixed.is_none();
 
-    let mut found = Vec::from_iter(check_voters(quorum));
+    let mut found = listeners::advisories(observed);
+    found.extend(observed.quorum().and_then(check_voters));
     found.extend(mixed);
     found.extend(check_strays(admin, &runs_ottla).await);
 
@@ -40,10 +40,17 @@ pub(super) async fn fetch_advisories(
     found.extend(capped);
     let mut unchecked = Vec::from_iter(unchecked);
 
-    let mut cluster = match snapshot::fetch_assignments(admin).await {
+    // This needs the controller, and the same permission as describing the quorum.
+    let assignments = match &observed.quorum {
+        QuorumState::Led(..) => snapshot::fetch_assignments(admin)
+            .await
+            .map_err(|error| Gap::from_error(&error, "Describe on the cluster")),
+        QuorumState::Leaderless(_) => Err(Gap::no_controller()),
+        QuorumState::Unchecked(gap) => Err(gap.clone()),
+    };
+    let mut cluster = match assignments {
         Ok(cluster) => cluster,
-        Err(error) => {
-            let gap = Gap::from_error(&error, "Describe on the cluster");
+        Err(gap) => {
             unchecked.push(Unchecked { check: "broker modes and balance", gap });
             return (found, unchecked);
         }

@@ -8,17 +8,21 @@ use ottla_types::NodeId;
 
 use super::finding::{format_nodes, format_subject};
 use super::observations::BrokerObservation;
-use super::{Causes, Contact, Finding, Observations, Problem, QuorumState, Severity, check};
+use super::{
+    Causes, Contact, Finding, Observations, Problem, QuorumState, Severity, Vantage, check,
+};
 use crate::reassignment::snapshot;
 use crate::text::abbreviate_list;
 
 const FENCED: Problem = Problem { check: check::BROKERS, name: "fenced_brokers" };
 const UNREACHABLE: Problem = Problem { check: check::BROKERS, name: "unreachable_brokers" };
-const WRONG_ADDRESS: Problem =
+pub(super) const WRONG_ADDRESS: Problem =
     Problem { check: check::ADVERTISED_LISTENER, name: "wrong_advertised_listener" };
 
 const ADDRESS_ADVICE: &str =
     "Set advertised.listeners to an address at which all clients can reach this broker.";
+pub(super) const SHARED_ADDRESS_ADVICE: &str =
+    "Clients reach at most one of them. Give each its own address in advertised.listeners.";
 
 pub(super) fn check(observed: &Observations, causes: &mut Causes) {
     check_fenced(observed, causes);
@@ -30,33 +34,38 @@ pub(super) fn check(observed: &Observations, causes: &mut Causes) {
     for broker in live.filter(|it| !sharing.contains(&it.node.id)) {
         if let Some(finding) = check_address(broker) {
             let ids = BTreeSet::from([broker.node.id]);
-            causes.add(None, finding.naming(&ids));
+            add_wrong_address(observed, finding, ids, causes);
         }
     }
 
     check_unreachable(observed, causes);
-    check_fetch_errors(observed, causes);
 }
 
-/// Finds the brokers that cannot replicate from a leader without any other fault.
-fn check_fetch_errors(observed: &Observations, causes: &mut Causes) {
-    let is_serving = |id| observed.brokers.iter().any(|it| it.node.id == id && it.is_serving());
+/// Adds a finding about the addresses of running brokers. It explains no fault within the cluster, unless their
+/// followers use the same addresses and fail too.
+fn add_wrong_address(
+    observed: &Observations,
+    finding: Finding,
+    ids: BTreeSet<NodeId>,
+    causes: &mut Causes,
+) {
+    let mut finding = finding.naming(&ids);
 
-    for broker in &observed.brokers {
-        let mut errors = broker.fetch_errors.iter().map(|(leader, error)| (NodeId(*leader), error));
-        let unexplained =
-            errors.find(|(leader, _)| is_serving(*leader) && causes.find(&[*leader]).is_none());
-        let Some((leader, error)) = unexplained else { continue };
+    let mut fetch_errors = observed.brokers.iter().flat_map(|it| &it.fetch_errors);
+    let fails_for_brokers = observed.vantage == Vantage::Broker
+        || fetch_errors.any(|(leader, _)| ids.contains(&NodeId(*leader)));
+    let name = match observed.used_inter_broker_listener() {
+        Some(name) if fails_for_brokers => name,
+        _ => return causes.add(None, finding),
+    };
 
-        let ids = BTreeSet::from([broker.node.id]);
-        let finding = Finding::new(
-            Problem { check: check::BROKERS, name: "replication_failure" },
-            Severity::Warning,
-            format!("broker {} cannot fetch from broker {leader}: {error}", broker.node.id),
-            "Check the inter-broker listener's address, password and certificates on both, and the network between them.",
-        );
-        causes.add_cause(finding.naming(&ids), ids);
-    }
+    finding.detail = format!("{}, on the inter-broker listener {name}", finding.detail);
+    finding.advice = format!(
+        "Followers fetch from that address. Set {name} in advertised.listeners to an address at which the other brokers, \
+         and any clients of that listener, can reach this broker. If it is right, check the network, and the broker's log \
+         for a limit of open files or connections."
+    );
+    causes.add_leader_cause(finding, ids);
 }
 
 /// What the address of a fenced broker shows of its process.
@@ -204,10 +213,12 @@ fn check_shared_addresses(observed: &Observations, causes: &mut Causes) -> BTree
     for (address, ids) in &by_address {
         let detail =
             format!("{} advertise the same address, {address}", format_nodes("broker", ids));
-        let advice =
-            "Clients reach at most one of them. Give each its own address in advertised.listeners.";
+        let finding = Finding::new(WRONG_ADDRESS, Severity::Failed, detail, SHARED_ADDRESS_ADVICE);
 
-        causes.add(None, Finding::new(WRONG_ADDRESS, Severity::Failed, detail, advice).naming(ids));
+        // A shared address is wrong from every machine.
+        let replicates = observed.used_inter_broker_listener().is_some();
+        let leaders = if replicates { ids.clone() } else { BTreeSet::new() };
+        causes.add_leader_cause(finding.naming(ids), leaders);
     }
     by_address.into_values().flatten().collect()
 }
@@ -256,9 +267,7 @@ fn check_unreachable(observed: &Observations, causes: &mut Causes) {
         let ids = BTreeSet::from_iter(running.keys().copied());
         let attempts = abbreviate_list(&Vec::from_iter(running.into_values()));
         let finding = wrong_address_finding(observed, &ids, &attempts);
-
-        // A wrong address explains no fault within the cluster, so it affects no broker.
-        causes.add_cause(finding.naming(&ids), BTreeSet::new());
+        add_wrong_address(observed, finding, ids, causes);
     }
 }
 

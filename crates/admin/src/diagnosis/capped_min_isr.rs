@@ -8,7 +8,7 @@ use ottla_client::{Admin, TopicMetadata};
 use super::observations::Observed;
 use super::observe::fetch_min_isr;
 use super::partitions::min_isr_gap;
-use super::{Finding, Observations, Problem, Severity, Unchecked, check};
+use super::{Finding, Gap, Observations, Problem, QuorumState, Severity, Unchecked, check};
 
 /// What follows from a `min.insync.replicas` above the replication factor.
 pub const CAPPED_MIN_ISR_ADVICE: &str = "The replication factor is the effective minimum, so acks=all writes fewer \
@@ -25,16 +25,27 @@ pub(crate) async fn find_capped_min_isr(
         return (None, None);
     }
 
-    // Each denied topic would be a line in the audit log, and a user who may not describe the brokers' configs is
-    // likely to be denied on many.
-    if observed.brokers.iter().all(|it| it.configs.is_err()) {
-        let asked = observed.brokers.iter().max_by_key(|it| it.is_serving());
-        let gap = asked.and_then(|it| it.configs.clone().err());
-        return (None, gap.map(|gap| Unchecked { check: check::MIN_ISR, gap }));
+    if let Some(gap) = find_obstacle(observed) {
+        return (None, Some(Unchecked { check: check::MIN_ISR, gap }));
     }
 
     let names = Vec::from_iter(topics.iter().map(|it| it.name.as_str()));
     check_topics(&topics, &fetch_min_isr(admin, &names).await)
+}
+
+/// Why the topics' configs should not be requested.
+pub(super) fn find_obstacle(observed: &Observations) -> Option<Gap> {
+    // The requests might only delay the report.
+    if matches!(observed.quorum, QuorumState::Leaderless(_)) {
+        return Some(Gap::no_controller());
+    }
+
+    // Each denied topic would be a line in the audit log, and a user who may not describe the brokers' configs is
+    // likely to be denied on many.
+    if observed.brokers.iter().any(|it| it.configs.is_ok()) {
+        return None;
+    }
+    observed.brokers.iter().max_by_key(|it| it.is_serving())?.configs.clone().err()
 }
 
 fn check_topics(
@@ -68,7 +79,6 @@ mod tests {
     use ottla_client::PartitionMetadata;
     use ottla_types::NodeId;
 
-    use super::super::Gap;
     use super::*;
 
     fn topic_with_one_replica(name: &str) -> TopicMetadata {

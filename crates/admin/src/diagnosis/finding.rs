@@ -14,6 +14,8 @@ pub(crate) mod check {
     pub(crate) const ADVERTISED_LISTENER: &str = "advertised listener";
     /// Whether the brokers run and replicate.
     pub(crate) const BROKERS: &str = "brokers";
+    /// Which replicas of a leaderless partition have all committed records.
+    pub(crate) const ELIGIBLE_REPLICAS: &str = "eligible leader replicas";
     /// Whether groups, transactions and new topics can work.
     pub(crate) const INTERNAL_TOPICS: &str = "internal topics";
     /// The brokers' disks.
@@ -143,6 +145,10 @@ impl Gap {
 
     pub(super) fn not_ready(detail: &str) -> Self {
         Self { reason: GapKind::NotReady, detail: detail.to_owned() }
+    }
+
+    pub(super) fn no_controller() -> Self {
+        Self::not_ready("there is no active controller")
     }
 
     pub(super) fn unknown(cause: impl std::fmt::Display) -> Self {

@@ -6,7 +6,7 @@ use serde::Serialize;
 use super::advisories::fetch_advisories;
 use super::internal_topics::NO_SHARE_GROUPS;
 use super::service::{explain_missing_sasl, explain_protocol_mismatch};
-use super::{Diagnosis, Finding, Severity, Unchecked, diagnose, observe};
+use super::{Diagnosis, Finding, Severity, Unchecked, Vantage, diagnose, observe};
 use crate::{Exit, Failure};
 
 const STARTING_HINT: &str = "A broker does not respond until it has joined the cluster; on its machine, `ottla doctor \
@@ -36,8 +36,8 @@ pub struct Health {
 }
 
 /// Observes and diagnoses a cluster. Fails, with the cause if that can be found, if no broker returns its metadata.
-pub async fn check_health(admin: &Admin) -> Result<Health, Failure> {
-    let (observed, admin) = match Box::pin(observe(admin)).await {
+pub async fn check_health(admin: &Admin, vantage: Vantage) -> Result<Health, Failure> {
+    let (observed, admin) = match Box::pin(observe(admin, vantage)).await {
         Ok(observed) => observed,
         Err(error) => return Err(explain_error(admin, &error).await),
     };

@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
-use ottla_client::{ClusterMetadata, Node, QuorumDescription, Reassignment, TopicPartition};
+use ottla_client::{
+    ClusterMetadata, HostPort, Node, QuorumDescription, Reassignment, TopicPartition,
+};
 use ottla_planner::throttle::Configs;
-use ottla_types::NodeId;
+use ottla_types::{NodeId, PartitionIndex};
 
 use super::Gap;
 use crate::cluster::nodes::ottla_release;
@@ -13,13 +15,29 @@ use crate::cluster::nodes::ottla_release;
 /// A value, or why it could not be observed.
 pub(crate) type Observed<T> = Result<T, Gap>;
 
+/// The eligible leader replicas (those with all committed records) of a topic's partitions. A partition without an entry
+/// has none.
+pub(super) type EligibleReplicas = BTreeMap<PartitionIndex, Vec<NodeId>>;
+
+/// Where a diagnosis runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Vantage {
+    /// On a client's machine, for which only the listener that it uses has to work.
+    Client,
+    /// In a broker's console, which also checks the listeners that it does not use.
+    Broker,
+}
+
 /// The input of [`diagnose`](super::diagnose).
 #[derive(Debug)]
 pub(crate) struct Observations {
+    pub(super) vantage: Vantage,
     /// The live brokers, and the topics that the user may describe.
     pub(crate) metadata: ClusterMetadata,
     /// The registered brokers, including fenced ones.
     pub(crate) brokers: Vec<BrokerObservation>,
+    /// The advertised addresses of all listeners, which only Ottla lists.
+    pub(super) listeners: Observed<Listeners>,
     /// Whether `brokers` can have fenced ones, which it cannot before Kafka 4.0.
     pub(super) lists_fenced: bool,
     /// The controller's reason for rejecting a topic with its own `default.replication.factor`, where that applies.
@@ -30,8 +48,8 @@ pub(crate) struct Observations {
     pub(super) reassignments: Observed<BTreeMap<TopicPartition, Reassignment>>,
     /// `min.insync.replicas` of each topic with out-of-sync replicas.
     pub(super) min_isr: BTreeMap<String, Observed<usize>>,
-    /// The eligible leader replicas (those with all committed records) of each leaderless partition.
-    pub(super) eligible: BTreeMap<TopicPartition, Vec<NodeId>>,
+    /// The eligible leader replicas of each topic with a leaderless partition.
+    pub(super) eligible: BTreeMap<String, Observed<EligibleReplicas>>,
     /// The internal topics that the user may not describe, so that they may exist although `metadata` lacks them.
     pub(super) hidden_topics: BTreeSet<String>,
     /// The unreachable and unlisted brokers that have fetched metadata since, and so are running.
@@ -80,6 +98,35 @@ pub(crate) enum Contact {
     /// The address is one that only a listener can use, such as 0.0.0.0.
     Wildcard,
     /// Any other error, such as that of resolving the name or of the TLS handshake.
+    Failed(String),
+}
+
+/// The listeners of the registered brokers.
+#[derive(Debug)]
+pub(super) struct Listeners {
+    /// The name of the listener that this client uses.
+    pub(super) current: String,
+    /// The name of the listener that followers fetch from.
+    pub(super) inter_broker: String,
+    pub(super) endpoints: Vec<Endpoint>,
+}
+
+/// The address that one broker advertises on one listener.
+#[derive(Debug)]
+pub(super) struct Endpoint {
+    pub(super) broker: NodeId,
+    pub(super) listener: String,
+    pub(super) address: HostPort,
+    /// `None` if the address was not tried.
+    pub(super) probe: Option<Probe>,
+}
+
+/// The result of opening a TCP connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Probe {
+    Connects,
+    Refused,
+    /// A timeout, or any other error.
     Failed(String),
 }
 
@@ -164,6 +211,12 @@ impl Observations {
             ids.remove(&broker.node.id);
         }
         ids
+    }
+
+    /// The name of the inter-broker listener, if this client is known to use it.
+    pub(super) fn used_inter_broker_listener(&self) -> Option<&str> {
+        let listeners = self.listeners.as_ref().ok()?;
+        (listeners.current == listeners.inter_broker).then_some(&listeners.current)
     }
 
     pub(super) fn is_live(&self, id: NodeId) -> bool {

@@ -1,6 +1,7 @@
 //! Sends the requests whose results the diagnosis needs. None of them writes.
 
 mod broker;
+mod listeners;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
@@ -8,15 +9,15 @@ use std::time::{Duration, SystemTime};
 use futures_util::future::{join_all, select_ok};
 use ottla_client::{
     Admin, BrokerError, Client, ClientError, ClusterMetadata, NewTopic, PartitionMetadata,
-    QuorumDescription, ResourceType, TopicPartition,
+    QuorumDescription, ResourceType,
 };
 use ottla_codec::Str;
 use ottla_protocol::describe_configs_request::DescribeConfigsResource;
 use ottla_protocol::{ApiKey, DescribeConfigsRequest};
 use ottla_types::{ErrorCode, NodeId};
 
-use super::observations::{BrokerObservation, Observed};
-use super::{Contact, Gap, Observations, QuorumState, internal_topics, mixed};
+use super::observations::{BrokerObservation, EligibleReplicas, Observed};
+use super::{Contact, Gap, Observations, QuorumState, Vantage, internal_topics, mixed};
 use crate::partitions::fetch_reassignments;
 use crate::quorum::find_quorum_conflict;
 use crate::reassignment::snapshot;
@@ -29,7 +30,7 @@ const METADATA_FETCH_INTERVAL: Duration = Duration::from_millis(1_200);
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(10);
 const SECOND_OPINIONS_MAX: usize = 4;
 const TOPICS_PER_REQUEST: usize = 1_000;
-/// Each topic takes a request. For any others, the advice is based on the ISR alone.
+/// Each topic takes a request.
 const ELIGIBLE_TOPICS_MAX: usize = 100;
 
 /// Observes the cluster of `admin`. Also returns the client for further requests, which is another one if the first
@@ -37,15 +38,18 @@ const ELIGIBLE_TOPICS_MAX: usize = 100;
 ///
 /// # Errors
 /// Fails if no broker returns the cluster's metadata.
-pub(crate) async fn observe(admin: &Admin) -> Result<(Observations, Admin), ClientError> {
-    let mut observed = Box::pin(observe_brokers(admin)).await?;
+pub(crate) async fn observe(
+    admin: &Admin,
+    vantage: Vantage,
+) -> Result<(Observations, Admin), ClientError> {
+    let mut observed = Box::pin(observe_brokers(admin, vantage)).await?;
 
     // After the other requests, because one that waits for a controller delays later ones on its connection.
     let (quorum, other_broker) = Box::pin(find_quorum(admin, &observed.brokers)).await;
     let admin = other_broker.as_ref().unwrap_or(admin);
     if other_broker.is_some() {
         // The first broker may be cut off from the controllers, and have stale metadata.
-        observed = Box::pin(observe_brokers(admin)).await?;
+        observed = Box::pin(observe_brokers(admin, vantage)).await?;
     }
 
     observed.quorum = quorum;
@@ -54,7 +58,7 @@ pub(crate) async fn observe(admin: &Admin) -> Result<(Observations, Admin), Clie
 }
 
 /// Observes what needs no controller.
-async fn observe_brokers(admin: &Admin) -> Result<Observations, ClientError> {
+async fn observe_brokers(admin: &Admin, vantage: Vantage) -> Result<Observations, ClientError> {
     let metadata = admin.client().metadata(None, false).await?;
     let nodes = admin.describe_cluster().await?.brokers;
     let brokers = nodes.into_iter().map(|node| broker::observe(admin, node, &metadata));
@@ -68,7 +72,6 @@ async fn observe_brokers(admin: &Admin) -> Result<Observations, ClientError> {
     let has_share_groups = features
         .iter()
         .any(|it| it.name == "share.version" && it.finalized.is_some_and(|it| it > 0));
-    let no_controller = Gap::not_ready("there is no active controller");
     let under_replicated = topics_with(&metadata, |it| it.isr.len() < it.replicas.len());
 
     let mut observed = Observations {
@@ -76,6 +79,8 @@ async fn observe_brokers(admin: &Admin) -> Result<Observations, ClientError> {
         defaults: snapshot::fetch_defaults(admin).await.unwrap_or_default(),
         min_isr: fetch_min_isr(admin, &under_replicated).await,
         eligible: fetch_eligible_replicas(admin, &metadata).await,
+        listeners: Box::pin(listeners::observe(admin, &brokers, vantage)).await,
+        vantage,
         hidden_topics: BTreeSet::new(),
         still_fetching: BTreeSet::new(),
         lists_fenced,
@@ -83,8 +88,8 @@ async fn observe_brokers(admin: &Admin) -> Result<Observations, ClientError> {
         has_share_groups,
         metadata,
         brokers,
-        reassignments: Err(no_controller.clone()),
-        quorum: QuorumState::Unchecked(no_controller),
+        reassignments: Err(Gap::no_controller()),
+        quorum: QuorumState::Unchecked(Gap::no_controller()),
         quorum_conflict: None,
         standbys: BTreeSet::new(),
     };
@@ -154,21 +159,31 @@ pub(super) async fn fetch_min_isr(
 async fn fetch_eligible_replicas(
     admin: &Admin,
     metadata: &ClusterMetadata,
-) -> BTreeMap<TopicPartition, Vec<NodeId>> {
-    let names = topics_with(metadata, |it| it.leader.is_none());
+) -> BTreeMap<String, Observed<EligibleReplicas>> {
     let mut found = BTreeMap::new();
+    // The result for all remaining topics, once further requests are pointless.
+    let mut rest = None;
 
-    for name in names.into_iter().take(ELIGIBLE_TOPICS_MAX) {
+    for (index, name) in topics_with(metadata, |it| it.leader.is_none()).into_iter().enumerate() {
+        if index == ELIGIBLE_TOPICS_MAX {
+            rest.get_or_insert_with(|| Err(Gap::unknown("too many topics have no leader")));
+        }
+        if let Some(rest) = &rest {
+            found.insert(name.to_owned(), rest.clone());
+            continue;
+        }
+
         let eligible = match admin.eligible_leaders(name).await {
-            Ok(eligible) => eligible,
+            Ok(eligible) => Ok(eligible.into_iter().collect()),
+            // Older brokers have no eligible leader replicas.
+            Err(ClientError::Unsupported { .. }) => rest.insert(Ok(BTreeMap::new())).clone(),
             // Each further request could take a timeout of its own.
-            Err(error) if error.is_connection_failure() => break,
-            // Older brokers cannot list eligible leader replicas.
-            Err(_) => continue,
+            Err(error) if error.is_connection_failure() => {
+                rest.insert(Err(Gap::unknown(error))).clone()
+            }
+            Err(error) => Err(Gap::from_error(&error, "Describe on the topic")),
         };
-        found.extend(
-            eligible.into_iter().map(|(index, ids)| (TopicPartition::new(name, index), ids)),
-        );
+        found.insert(name.to_owned(), eligible);
     }
     found
 }

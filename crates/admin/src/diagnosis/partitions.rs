@@ -10,6 +10,7 @@ use super::finding::format_nodes;
 use super::observations::Observed;
 use super::{Causes, Finding, Gap, Observations, Problem, Severity, check};
 use crate::partitions::is_healthy;
+use crate::text::abbreviate_list;
 
 type Partition<'a> = (TopicPartition, &'a PartitionMetadata);
 
@@ -20,7 +21,7 @@ pub(super) fn check(observed: &Observations, causes: &mut Causes) {
         let findings = [
             check_offline(observed, &partitions),
             check_under_min_isr(observed, &partitions),
-            check_under_replicated(&partitions),
+            check_under_replicated(&partitions, causes),
         ];
 
         for finding in findings.into_iter().flatten() {
@@ -44,8 +45,36 @@ pub(super) fn min_isr_gap(min_isr: &BTreeMap<String, Observed<usize>>) -> Option
     Some(Gap { reason: gap.reason, detail })
 }
 
+/// Why it is unknown whether an offline partition has a replica that can be elected without loss.
+pub(super) fn eligible_gap(observed: &Observations) -> Option<Gap> {
+    sorted_topics(observed).into_iter().find_map(|topic| {
+        let mut partitions = topic.partitions.iter();
+        let partition = partitions.find(|it| it.leader.is_none() && it.isr.is_empty())?;
+        let gap = electable_replicas(observed, &topic.name, partition).err()?;
+
+        Some(Gap { detail: format!("topic {}: {}", topic.name, gap.detail), ..gap })
+    })
+}
+
+/// The replicas of an offline partition that have all committed records. Empty only if it is known to have none.
+fn electable_replicas<'a>(
+    observed: &'a Observations,
+    topic: &str,
+    partition: &'a PartitionMetadata,
+) -> Observed<&'a [NodeId]> {
+    match observed.eligible.get(topic) {
+        Some(Ok(all)) => {
+            let eligible = all.get(&partition.index).filter(|ids| !ids.is_empty());
+            Ok(eligible.unwrap_or(&partition.isr))
+        }
+        _ if !partition.isr.is_empty() => Ok(&partition.isr),
+        Some(Err(gap)) => Err(gap.clone()),
+        None => Err(Gap::unknown("they were not requested")),
+    }
+}
+
 /// Users' topics come before internal ones.
-fn sorted_topics(observed: &Observations) -> Vec<&TopicMetadata> {
+pub(super) fn sorted_topics(observed: &Observations) -> Vec<&TopicMetadata> {
     let mut topics = Vec::from_iter(&observed.metadata.topics);
     topics.sort_by_key(|topic| (topic.name.starts_with("__"), &topic.name));
     topics
@@ -101,7 +130,8 @@ fn unhealthy_by_cause<'a>(
                 None => partition.replicas.clone(),
                 Some(_) => out_of_sync(partition).collect(),
             };
-            by_cause.entry(causes.find(&suspects)).or_default().push((name, partition));
+            let cause = causes.find(&suspects).or_else(|| causes.find_leader(partition.leader?));
+            by_cause.entry(cause).or_default().push((name, partition));
         }
     }
     by_cause
@@ -117,15 +147,45 @@ fn check_offline(observed: &Observations, partitions: &[Partition<'_>]) -> Optio
         return None;
     }
 
+    let detail = format!("{} without a leader", pluralize(offline.len(), "partition"));
+    let finding = Finding::new(
+        Problem { check: check::PARTITIONS, name: "offline_partitions" },
+        Severity::Failed,
+        detail,
+        advice_for_offline(observed, &offline),
+    );
+    Some(finding.affecting(offline.iter().map(|(name, _)| name)))
+}
+
+fn advice_for_offline(observed: &Observations, offline: &[&Partition<'_>]) -> String {
     let mut candidates = BTreeSet::new();
-    let mut has_no_candidate = false;
-    for (name, partition) in &offline {
-        let eligible = observed.eligible.get(name).filter(|ids| !ids.is_empty());
-        let replicas = eligible.unwrap_or(&partition.isr);
-        has_no_candidate |= replicas.is_empty();
-        candidates.extend(replicas.iter().copied());
+    let mut possible_candidates = BTreeSet::new();
+    let mut without_candidate = Vec::new();
+
+    for (name, partition) in offline {
+        match electable_replicas(observed, &name.topic, partition) {
+            Ok([]) => without_candidate.push(name.to_string()),
+            Ok(replicas) => candidates.extend(replicas),
+            Err(_) => possible_candidates.extend(&partition.replicas),
+        }
     }
 
+    let mut advice = advice_for_candidates(observed, candidates);
+    if !possible_candidates.is_empty() {
+        advice.push(format!(
+            "For some partitions it is unknown which replicas are eligible: start all brokers that host their replicas \
+             ({}), and search the broker logs for `offline`.",
+            format_nodes("broker", &possible_candidates)
+        ));
+    }
+    if !without_candidate.is_empty() {
+        let names = abbreviate_list(&without_candidate);
+        advice.push(format!("There is no eligible replica of {names}: {NO_CANDIDATE_ADVICE}"));
+    }
+    advice.join(" ")
+}
+
+fn advice_for_candidates(observed: &Observations, candidates: BTreeSet<NodeId>) -> Vec<String> {
     let (running, down): (BTreeSet<_>, BTreeSet<_>) =
         candidates.into_iter().partition(|id| observed.is_live(*id));
     let mut advice = Vec::new();
@@ -145,24 +205,12 @@ fn check_offline(observed: &Observations, partitions: &[Partition<'_>]) -> Optio
             "An eligible replica is offline on {brokers}; search the broker log for `offline`."
         ));
     }
-    if has_no_candidate {
-        advice.push(NO_CANDIDATE_ADVICE.to_owned());
-    }
-
-    let detail = format!("{} without a leader", pluralize(offline.len(), "partition"));
-    let finding = Finding::new(
-        Problem { check: check::PARTITIONS, name: "offline_partitions" },
-        Severity::Failed,
-        detail,
-        advice.join(" "),
-    );
-    Some(finding.affecting(offline.iter().map(|(name, _)| name)))
+    advice
 }
 
-const NO_CANDIDATE_ADVICE: &str = "Some partitions have no eligible replica: start all brokers that host their \
-    replicas, and search the broker logs for `offline`. Only if those replicas are permanently lost, run `ottla \
-    partition elect --unclean` to elect the live replica with the longest log; any records missing from that log are \
-    lost.";
+const NO_CANDIDATE_ADVICE: &str = "start all brokers that host the replicas, and search the broker logs for \
+    `offline`. Only if those replicas are permanently lost, run `ottla partition elect TOPIC --unclean` to elect the \
+    live replica with the longest log; any records missing from that log are lost.";
 
 fn check_under_min_isr(observed: &Observations, partitions: &[Partition<'_>]) -> Option<Finding> {
     let is_under = |(name, partition): &&Partition<'_>| {
@@ -186,21 +234,29 @@ fn check_under_min_isr(observed: &Observations, partitions: &[Partition<'_>]) ->
     Some(finding.affecting(under))
 }
 
-fn check_under_replicated(partitions: &[Partition<'_>]) -> Option<Finding> {
+fn check_under_replicated(partitions: &[Partition<'_>], causes: &Causes) -> Option<Finding> {
     let under = Vec::from_iter(partitions.iter().filter(|(_, it)| it.leader.is_some()));
     if under.is_empty() {
         return None;
     }
 
-    let missing = BTreeSet::from_iter(under.iter().flat_map(|(_, it)| out_of_sync(it)));
+    // Followers are not at fault if nobody can fetch from their leader.
+    let mut suspects = BTreeSet::new();
+    for (_, partition) in &under {
+        match partition.leader.filter(|id| causes.find_leader(*id).is_some()) {
+            Some(leader) => suspects.extend([leader]),
+            None => suspects.extend(out_of_sync(partition)),
+        }
+    }
+
     let finding = Finding::new(
         Problem { check: check::PARTITIONS, name: "under_replicated" },
         Severity::Warning,
         format!("{} with out-of-sync replicas", pluralize(under.len(), "partition")),
         format!(
-            "Check {}. A broker catches up by itself after a restart; otherwise see its log, and check that it can \
-             reach the other brokers. `ottla partition list --unhealthy` shows the replicas.",
-            format_nodes("broker", &missing)
+            "Check {}. A broker catches up by itself after a restart; otherwise see its log, and check that it and \
+             the other brokers can reach each other. `ottla partition list --unhealthy` shows the replicas.",
+            format_nodes("broker", &suspects)
         ),
     );
     Some(finding.affecting(under.iter().map(|(name, _)| name)))

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::observations::BrokerObservation;
 use super::{Causes, Finding, Gap, Observations, Problem, Severity, check};
-use crate::text::format_bytes;
+use crate::text::{abbreviate_list, format_bytes};
 
 /// With less free space, a node may be unable to roll a new segment.
 const MIN_FREE_BYTES: u64 = 64 << 20;
@@ -115,11 +115,35 @@ fn check_reported_problems(broker: &BrokerObservation) -> Option<Finding> {
         return None;
     }
 
+    let problems = Vec::from_iter(broker.storage_problems.iter().map(|it| reword_count(it)));
+    let mut detail = format!("broker {} reports: {}", broker.node.id, problems.join("; "));
+
+    let paths = Vec::from_iter(broker.directories.iter().flatten().map(|it| it.path.clone()));
+    if !paths.is_empty() {
+        detail = format!("{detail} (log.dirs: {})", abbreviate_list(&paths));
+    }
+
     Some(Finding::new(
         Problem { check: check::LOG_DIRECTORIES, name: "storage_problem" },
         Severity::Failed,
-        format!("broker {} reports: {}", broker.node.id, broker.storage_problems.join("; ")),
+        detail,
         "The broker's log has the cause. It recovers by itself once a hung disk responds, or space or file descriptors \
          are available. A failed or missing directory needs a repair and a restart.",
     ))
+}
+
+/// Rewords a line of `/healthz` such as `offline replicas: 3`, whose count would read as a broker id.
+fn reword_count(problem: &str) -> String {
+    let counted = problem.split_once(": ").filter(|(_, count)| count.parse::<u64>().is_ok());
+
+    match counted {
+        Some((things, "1")) => {
+            format!(
+                "1 {}",
+                things.replace("directories", "directory").replace("replicas", "replica")
+            )
+        }
+        Some((things, count)) => format!("{count} {things}"),
+        None => problem.to_owned(),
+    }
 }

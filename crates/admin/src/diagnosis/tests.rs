@@ -10,8 +10,10 @@ use ottla_client::{
 use ottla_metadata::controller::BrokerMode;
 use ottla_types::{PartitionIndex, Timestamp, Uuid};
 
-use super::observations::{BrokerObservation, Directory};
+use super::observations::{BrokerObservation, Directory, Endpoint, Listeners, Probe};
 use super::*;
+
+mod listeners_and_replication;
 
 const NOW_MS: i64 = 60_000;
 
@@ -59,6 +61,8 @@ impl Observations {
         quorum.voters = (1..=count).map(|id| replica(id, NOW_MS)).collect();
 
         Self {
+            vantage: Vantage::Client,
+            listeners: Err(Gap::unknown("Kafka")),
             metadata: ClusterMetadata::default(),
             brokers: (1..=count).map(broker).collect(),
             still_fetching: BTreeSet::new(),
@@ -127,6 +131,47 @@ impl Observations {
         }
     }
 
+    /// Gives each broker the inter-broker listener INTERNAL on port 9093, and PLAINTEXT on port 9092. A console uses
+    /// the first, and a client the second.
+    fn use_two_listeners(&mut self, vantage: Vantage) {
+        let is_console = vantage == Vantage::Broker;
+        let mut endpoints = Vec::new();
+
+        for broker in &mut self.brokers {
+            for (name, port) in [("INTERNAL", 9093), ("PLAINTEXT", 9092)] {
+                endpoints.push(Endpoint {
+                    broker: broker.node.id,
+                    listener: name.to_owned(),
+                    address: HostPort::new(&broker.node.address.host, port),
+                    probe: (is_console && name == "PLAINTEXT").then_some(Probe::Connects),
+                });
+            }
+            broker.node.address.port = if is_console { 9093 } else { 9092 };
+        }
+
+        let current = if is_console { "INTERNAL" } else { "PLAINTEXT" }.to_owned();
+        self.listeners = Ok(Listeners { current, inter_broker: "INTERNAL".to_owned(), endpoints });
+        self.vantage = vantage;
+    }
+
+    fn endpoints(&mut self) -> &mut Vec<Endpoint> {
+        &mut self.listeners.as_mut().unwrap().endpoints
+    }
+
+    fn advertise(&mut self, id: u32, listener: &str, address: &str, probe: Option<Probe>) {
+        let mut endpoints = self.endpoints().iter_mut();
+        let endpoint = endpoints.find(|it| it.broker.0 == id && it.listener == listener).unwrap();
+
+        endpoint.address = address.parse().unwrap();
+        endpoint.probe = probe;
+    }
+
+    fn fail_fetches(&mut self, followers: &[u32], leader: u32) {
+        for id in followers {
+            self.broker(*id).fetch_errors.push((leader, "refused".to_owned()));
+        }
+    }
+
     fn reassign_to(&mut self, id: u32) {
         let mut moving = Reassignment::default();
         moving.partition = TopicPartition::new("t", PartitionIndex(0));
@@ -136,7 +181,7 @@ impl Observations {
     }
 }
 
-/// Checks the findings, with symptoms after a dash, and then the gaps.
+/// Checks the findings, with symptoms after a dash, then the advisories on listeners, and then the gaps.
 #[track_caller]
 fn check(brokers: u32, fault: impl FnOnce(&mut Observations), expected: &[&str]) {
     let mut observed = Observations::of_brokers(brokers);
@@ -148,7 +193,9 @@ fn check(brokers: u32, fault: impl FnOnce(&mut Observations), expected: &[&str])
         Some(_) => format!("- {}", it.summary()),
     });
     let unchecked = unchecked.iter().map(|it| format!("{:?}: {}", it.gap.reason, it.check));
-    assert_eq!(Vec::from_iter(findings.chain(unchecked)), expected);
+    let advisories = listeners::advisories(&observed);
+    let advisories = advisories.iter().map(|it| format!("Advisory: {}", it.summary()));
+    assert_eq!(Vec::from_iter(findings.chain(advisories).chain(unchecked)), expected);
 }
 
 #[track_caller]
@@ -195,6 +242,7 @@ fn cause_is_a_failure_if_writes_are_rejected() {
     let fault = |it: &mut Observations| {
         it.add_topic("t", &[1, 2, 3], &[1]);
         it.add_topic("u", &[2, 3], &[]);
+        it.eligible.insert("u".to_owned(), Ok(BTreeMap::new()));
         it.fence(2, Contact::Refused);
         it.fence(3, Contact::Refused);
     };
@@ -400,7 +448,7 @@ fn unknown_min_isr_is_not_taken_for_enough_replicas() {
 
 #[test]
 fn disk_faults_are_the_cause_of_lost_replicas() {
-    let faults: [(fn(&mut BrokerObservation), _); 3] = [
+    let faults: [(fn(&mut BrokerObservation), _); 4] = [
         (
             |it| it.directories.as_mut().unwrap()[0].error = Some("ERROR".to_owned()),
             "Failed: broker 3 has an offline log directory, /data: ERROR",
@@ -411,7 +459,13 @@ fn disk_faults_are_the_cause_of_lost_replicas() {
         ),
         (
             |it| it.storage_problems = vec!["hung log directories: 1".to_owned()],
-            "Failed: broker 3 reports: hung log directories: 1",
+            "Failed: broker 3 reports: 1 hung log directory (log.dirs: /data)",
+        ),
+        (
+            |it| {
+                it.storage_problems = vec!["full: no".to_owned(), "offline replicas: 2".to_owned()]
+            },
+            "Failed: broker 3 reports: full: no; 2 offline replicas (log.dirs: /data)",
         ),
     ];
 
@@ -422,6 +476,12 @@ fn disk_faults_are_the_cause_of_lost_replicas() {
         };
         check(3, fault, &[expected, UNDER_REPLICATED]);
     }
+
+    let offline_replicas = |it: &mut Observations| {
+        it.broker(3).storage_problems = vec!["offline replicas: 2".to_owned()]
+    };
+    let advice = advice(offline_replicas, "storage_problem");
+    assert!(advice.contains("A failed or missing directory needs a repair and a restart"));
 }
 
 #[test]
@@ -584,20 +644,48 @@ fn unlisted_broker_with_replicas_is_reported() {
 
 #[test]
 fn unclean_election_is_advised_only_without_an_eligible_replica() {
-    let offline = |it: &mut Observations| {
-        it.add_topic("t", &[3], &[]);
-        it.fence(3, Contact::Refused);
-    };
-    assert!(advice(offline, "offline_partitions").contains("--unclean"));
+    let seen = |ids| Some(Ok(BTreeMap::from([(PartitionIndex(0), nodes(ids))])));
+    let unknown = "start all brokers that host their replicas (brokers 2, 3)";
 
-    let with_eligible = |it: &mut Observations| {
-        offline(it);
-        it.eligible.insert(TopicPartition::new("t", PartitionIndex(0)), nodes(&[3]));
-    };
-    assert_eq!(
-        advice(with_eligible, "offline_partitions"),
-        "Start broker 3 to bring an eligible leader replica back online."
-    );
+    for (eligible, isr, expected) in [
+        (seen(&[]), &[][..], "--unclean"),
+        (Some(Ok(BTreeMap::new())), &[], "--unclean"),
+        (seen(&[3]), &[], "Start broker 3 to bring an eligible leader replica back online."),
+        (Some(Err(Gap::unknown("timed out"))), &[2], "Start broker 2 to bring"),
+        (Some(Err(Gap::unknown("timed out"))), &[], unknown),
+        (None, &[], unknown),
+    ] {
+        let mut observed = Observations::of_brokers(5);
+        observed.add_topic("t", &[2, 3], isr);
+        observed.metadata.topics[0].partitions[0].leader = None;
+        observed.eligible.extend(eligible.map(|it| ("t".to_owned(), it)));
+        observed.fence(2, Contact::Refused);
+        observed.fence(3, Contact::Refused);
+
+        let diagnosis = diagnose(&observed);
+        let advice = &diagnosis.findings[1].advice;
+
+        assert!(advice.contains(expected), "{advice}");
+        assert_eq!(advice.contains("--unclean"), expected == "--unclean", "{advice}");
+        assert_eq!(diagnosis.has_passed(check::ELIGIBLE_REPLICAS), expected != unknown);
+        assert!(diagnosis.unchecked.iter().all(|it| it.check != check::PARTITIONS));
+    }
+}
+
+#[test]
+fn capped_min_isr_is_checked_or_has_a_gap_in_every_state_of_the_quorum() {
+    let faults: [(fn(&mut Observations), _); 4] = [
+        (|_| (), None),
+        (|it| it.quorum = QuorumState::Unchecked(Gap::not_permitted("an ACL")), None),
+        (|it| it.quorum = QuorumState::Leaderless(String::new()), Some(GapKind::NotReady)),
+        (Observations::restrict_user, Some(GapKind::NotPermitted)),
+    ];
+
+    for (fault, expected) in faults {
+        let mut observed = Observations::of_brokers(3);
+        fault(&mut observed);
+        assert_eq!(capped_min_isr::find_obstacle(&observed).map(|it| it.reason), expected);
+    }
 }
 
 #[test]

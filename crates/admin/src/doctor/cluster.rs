@@ -6,8 +6,8 @@ use ottla_client::{Admin, QuorumDescription};
 use super::node::LocalNode;
 use super::{Report, Verdict, bootstrap, describe_port_owner, leaders, machine, permissions};
 use crate::diagnosis::{
-    Contact, Diagnosis, DiskSpace, GapKind, Observations, QuorumState, Severity, check, diagnose,
-    find_capped_min_isr, observe,
+    Contact, Diagnosis, DiskSpace, GapKind, Observations, QuorumState, Severity, Vantage, check,
+    diagnose, find_capped_min_isr, observe,
 };
 
 /// Adds findings about the cluster of the broker that has responded on `port`.
@@ -17,7 +17,7 @@ pub(super) async fn check(
     local: Option<&LocalNode>,
     report: &mut Report,
 ) {
-    let (observed, connected) = match Box::pin(observe(admin)).await {
+    let (observed, connected) = match Box::pin(observe(admin, Vantage::Client)).await {
         Ok(observed) => observed,
         Err(error) => return bootstrap::explain_metadata_error(admin, &error, report).await,
     };
@@ -46,11 +46,7 @@ pub(super) async fn check(
         report.add_diagnosed(finding);
     }
 
-    // Without a controller, the request might only delay the report.
-    let (capped, min_isr_gap) = match observed.quorum {
-        QuorumState::Led(..) => find_capped_min_isr(admin, &observed).await,
-        QuorumState::Leaderless(_) | QuorumState::Unchecked(_) => (None, None),
-    };
+    let (capped, min_isr_gap) = find_capped_min_isr(admin, &observed).await;
     if let Some(finding) = &capped {
         report.add_diagnosed(finding);
     }

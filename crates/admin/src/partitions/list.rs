@@ -22,7 +22,8 @@ pub struct PartitionFilter<'a> {
 pub struct PartitionList {
     /// The partitions, sorted by topic.
     pub rows: Vec<PartitionRow>,
-    /// Why the reassignments could not be listed. The rows are then one broker's last known state.
+    /// Why the reassignments could not be listed. Unless the user lacks the permission, the rows are then one
+    /// broker's last known state.
     pub reassignments_failure: Option<Failure>,
 }
 

@@ -67,7 +67,7 @@ pub(crate) fn forward<Q: ForwardedRequest>(
 }
 
 const TIMED_OUT: &str = "The broker timed out waiting for the active controller; the request may still take effect. \
-                         Check that a majority of the controllers is running.";
+                         Either a majority of the controllers is down, or this broker is cut off from them.";
 const FAILED: &str =
     "The broker failed to forward the request to the controller; see the broker's log.";
 

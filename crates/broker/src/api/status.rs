@@ -45,6 +45,7 @@ pub(super) fn describe(
         (_, "group.history") => telemetry.group_history_status(may_describe),
         (_, "clients") => telemetry.clients_status(),
         (_, "fetch.errors") => telemetry.fetch_errors_status(),
+        (_, "listeners") => telemetry.listeners_status(&ctx.listener),
         (_, "metadata.space") => telemetry.metadata_space_status(),
         (_, "problems") => telemetry.problems_status(),
         (_, "quotas") => telemetry.quotas_status(),

@@ -1,11 +1,12 @@
 //! `ottla cluster`: health, balancing, brokers, features, upgrades, API versions, log directories.
 
 mod balance;
-mod health;
+pub(crate) mod health;
 mod roll;
 mod upgrade;
 
 use clap::Subcommand;
+use ottla_admin::diagnosis::Vantage;
 use ottla_admin::text::format_bytes;
 use ottla_admin::{Exit, Failure};
 use ottla_client::{Admin, FeatureUpgrade};
@@ -76,7 +77,7 @@ pub(crate) async fn run(
     let admin = create_admin(connection)?;
     match command {
         ClusterCommand::Info => show_info(&admin, terminal).await?,
-        ClusterCommand::Health => return health::run(&admin, terminal).await,
+        ClusterCommand::Health => return health::run(&admin, Vantage::Client, terminal).await,
         ClusterCommand::Balance(args) => return balance::run(&args, &admin, terminal).await,
         ClusterCommand::Id => {
             let id = admin.describe_cluster().await?.id;

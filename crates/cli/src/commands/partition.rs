@@ -147,16 +147,23 @@ async fn list(admin: &Admin, args: &ListArgs, terminal: Terminal) -> Result<Exit
     };
     let PartitionList { rows, reassignments_failure } = list_partitions(admin, filter).await?;
 
-    // The rows are useful during an outage, but the command fails, so that no script takes them for the current state.
-    if let Some(failure) = reassignments_failure {
-        if !rows.is_empty() {
-            terminal.print_rows(rows, "")?;
-            terminal.warn(
-                "this is one broker's last known state, without reassignments; `ottla cluster health` shows whether \
-                 the leaders respond",
-            );
+    match reassignments_failure {
+        None => {}
+        Some(failure) if failure.exit == Exit::Denied => terminal.warn(
+            "reassignments were not checked, which needs Describe on the cluster; a partition that is being moved may be \
+             listed as under-replicated",
+        ),
+        // The rows are useful during an outage, but the command fails, so that no script takes them for the current state.
+        Some(failure) => {
+            if !rows.is_empty() {
+                terminal.print_rows(rows, "")?;
+                terminal.warn(
+                    "this is one broker's last known state, without reassignments; `ottla cluster health` shows whether \
+                     the leaders respond",
+                );
+            }
+            return Err(failure);
         }
-        return Err(failure);
     }
 
     let if_empty = match (args.unhealthy, args.moving) {

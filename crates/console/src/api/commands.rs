@@ -48,7 +48,7 @@ fn parse(
         // Later words may hold a secret config.
         ensure_writable(console, session, &words.get(..2).unwrap_or(words).join(" "))?;
     }
-    Ok(command)
+    Ok(if console.settings.is_in_broker { command.in_broker() } else { command })
 }
 
 /// A command that fails without a result is an error. Otherwise its failures are part of its output.

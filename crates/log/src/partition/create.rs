@@ -120,6 +120,11 @@ fn check_no_existing_log<S: Storage>(
         Ok(None) => return Ok(false),
         Ok(Some(entries)) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
+            // The file that is in the way may also be the log directory, or one of its ancestors.
+            if let Some(parent) = location.dir.parent() {
+                let parent_error = |source| OpenError::Disk { path: parent.to_owned(), source };
+                location.storage.list(parent).map_err(parent_error)?;
+            }
             return Err(OpenError::Exists { path: location.dir.clone() });
         }
         Err(error) => return Err(disk_error(error)),

@@ -59,6 +59,21 @@ fn creation_rejects_a_directory_with_records_or_another_topic_id() {
 }
 
 #[test]
+fn file_in_place_of_the_log_directory_is_a_disk_error_and_not_a_taken_name() {
+    for (file, is_taken) in [(DIR, true), (PARENT, false)] {
+        let storage = Arc::new(SimStorage::new());
+        storage.create_dir(Path::new(file).parent().unwrap()).unwrap();
+        storage.create(Path::new(file)).unwrap();
+
+        match create(&storage, 1).err().unwrap() {
+            OpenError::Exists { path } => assert!(is_taken && path == Path::new(file)),
+            OpenError::Disk { path, .. } => assert!(!is_taken && path == Path::new(file)),
+            other => panic!("{other}"),
+        }
+    }
+}
+
+#[test]
 fn creation_can_be_retried_after_disk_full_at_any_call() {
     for call in 1..12 {
         let storage = Arc::new(SimStorage::new());

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_testkit::{Cluster, NodeOptions, Role, free_address, free_port, wait_until};
+use ottla_testkit::{Cluster, NodeKind, NodeOptions, Role, free_address, free_port, wait_until};
 use serde_json::{Value, json};
 
 use crate::console::call;
@@ -197,6 +197,14 @@ fn restricted_user_gets_no_false_alarm_and_wrong_credentials_are_named() -> Resu
         ensure!(causes(&report)?.is_empty(), "{report}");
     }
 
+    for (filter, code, expected) in [
+        ("--unhealthy", 0, "reassignments were not checked"),
+        ("--moving", 5, "CLUSTER_AUTHORIZATION_FAILED"),
+    ] {
+        let line = format!("{} partition list {filter}", user("ada", "a"));
+        check_failure(&line, &run_line(node.bootstrap(), &line, "")?, code, &[expected])?;
+    }
+
     for (command, expected) in [
         ("doctor".to_owned(), "the listener requires SASL authentication with PLAIN"),
         (format!("{} doctor", user("ada", "wrong")), "SASL_AUTHENTICATION_FAILED"),
@@ -341,6 +349,49 @@ fn wrong_addresses_and_cluster_id_of_one_node_are_named() -> Result<()> {
     );
     let found = doctor(&["--override", &voters])?;
     ensure!(found[0].ends_with("is a broker listener"), "{found:?}");
+    Ok(())
+}
+
+#[test]
+fn wrong_address_on_one_of_two_listeners_is_named_on_both() -> Result<()> {
+    let options = NodeOptions { listeners: vec!["INTERNAL"], ..NodeOptions::default() }
+        .with_property("inter.broker.listener.name", "INTERNAL")
+        .with_property(
+            "listener.security.protocol.map",
+            "PLAINTEXT:PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT",
+        );
+    let mut nodes =
+        node_set(1, Role::Combined, &options).nodes(2, Role::Broker, &options).format()?;
+
+    let http = free_address()?;
+    nodes[0].set_property("ottla.http.listener", &http)?;
+    nodes.start_all()?;
+    nodes.ottla("topic create t -p 3 -r 3", "")?;
+    expect_causes(nodes[0].bootstrap(), &http, [""; 2])?;
+
+    let closed = free_address()?;
+    let [other, own] = [1, 2].map(|index| nodes[index].bootstrap().to_owned());
+    let internal = nodes[2].listener("INTERNAL")?.to_owned();
+
+    let unreachable = "broker 3 is not reachable at the advertised address";
+    let no_listener = format!("broker 3 advertises {closed} on listener PLAINTEXT, where nothing");
+    let shared = format!("brokers 2, 3 advertise the same address, {other}");
+    let shared_inside = format!("{shared}, on listener PLAINTEXT");
+
+    for (plaintext, internal, expected) in [
+        (&closed, &internal, [unreachable, &no_listener]),
+        (&other, &internal, [&shared, &shared_inside]),
+        (&own, &closed, ["brokers 1, 2 cannot fetch from broker 3", unreachable]),
+    ] {
+        let advertised = format!("PLAINTEXT://{plaintext},INTERNAL://{internal}");
+        nodes[2].stop()?;
+        nodes[2].set_property("advertised.listeners", &advertised)?;
+        nodes[2].start_as(NodeKind::Ottla)?;
+
+        // Broker 3 leads a partition of a new topic.
+        nodes[0].ottla(&format!("topic create t-{} -p 3 -r 3", plaintext.replace(':', "-")), "")?;
+        expect_causes(nodes[0].bootstrap(), &http, expected).context(advertised)?;
+    }
     Ok(())
 }
 

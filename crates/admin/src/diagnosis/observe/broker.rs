@@ -17,6 +17,7 @@ use tokio::time::timeout;
 
 use crate::cluster::nodes::SOFTWARE_KEYS;
 use crate::diagnosis::internal_topics::DEFAULT_REPLICAS_KEY;
+use crate::diagnosis::listeners::is_wildcard;
 use crate::diagnosis::observations::{BrokerObservation, Directory, Observed};
 use crate::diagnosis::{Contact, Gap, internal_topics};
 
@@ -58,14 +59,26 @@ pub(super) async fn observe(
 
 /// An earlier release has no such page. A failure shows in the next request.
 async fn read_status<T: DeserializeOwned + Default>(admin: &Admin, node: &Node, key: &str) -> T {
-    let page = describe_configs(admin, node, &[key]).await;
-    let text = String::from_iter(page.unwrap_or_default().into_values());
-
+    let text = fetch_status(admin, node, key).await.unwrap_or_default();
     serde_json::from_str(&text).unwrap_or_default()
 }
 
+/// The text of a status page, joined from its parts; empty if the broker has no such page.
+pub(super) async fn fetch_status(
+    admin: &Admin,
+    node: &Node,
+    key: &str,
+) -> Result<String, ClientError> {
+    let resource = ConfigResource::new(ResourceType::Broker, node.id.to_string());
+    let keys = [key];
+    let request = Box::pin(admin.describe_configs(&resource, Some(&keys), false));
+    let parts = with_timeout(node, request).await?;
+
+    Ok(parts.into_iter().filter_map(|it| it.value).collect())
+}
+
 async fn contact(admin: &Admin, node: &Node, metadata: &ClusterMetadata) -> Contact {
-    if ["0.0.0.0", "::"].contains(&node.address.host.as_str()) {
+    if is_wildcard(&node.address) {
         return Contact::Wildcard;
     }
 

@@ -1,6 +1,6 @@
 //! `ottla cluster health`: prints the diagnosis of a cluster, and advice on how it is set up.
 
-use ottla_admin::diagnosis::{Health, Severity, Unchecked, check_health};
+use ottla_admin::diagnosis::{Health, Severity, Unchecked, Vantage, check_health};
 use ottla_admin::{Exit, Failure};
 use ottla_cli_support::pluralize;
 use ottla_client::Admin;
@@ -43,8 +43,12 @@ impl Render for Health {
     }
 }
 
-pub(super) async fn run(admin: &Admin, terminal: Terminal) -> Result<Exit, Failure> {
-    let health = check_health(admin).await?;
+pub(crate) async fn run(
+    admin: &Admin,
+    vantage: Vantage,
+    terminal: Terminal,
+) -> Result<Exit, Failure> {
+    let health = check_health(admin, vantage).await?;
     terminal.print(&health)?;
 
     Ok(if health.healthy { Exit::Ok } else { Exit::Unhealthy })
