@@ -21,6 +21,7 @@ pub mod partitions;
 pub mod quorum;
 pub mod reassignment;
 mod reporter;
+pub mod schemas;
 pub mod settings;
 pub mod suggest;
 pub mod text;

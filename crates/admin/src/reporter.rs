@@ -23,6 +23,12 @@ pub enum Task {
     ReadManifests,
     /// Waiting for brokers to import remote segments, in partitions.
     Import,
+    /// Reading the versions in a schema registry, in subjects.
+    ReadSubjects,
+    /// Looking up schemas by id, in versions.
+    ReadSchemas,
+    /// Writing to a schema registry, in registrations and deletions.
+    ImportSchemas,
 }
 
 /// The progress of one [`Task`].

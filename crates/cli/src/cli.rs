@@ -9,8 +9,9 @@ use crate::commands::{
     generate::GenerateCommand, group::GroupCommand, jmx::JmxCommand, link_tools::LinkArgs,
     load::LoadCommand, log::LogCommand, metadata::MetadataCommand, metrics::MetricsCommand,
     migrate::MigrateCommand, partition::PartitionCommand, produce::ProduceArgs,
-    profile::ProfileCommand, quorum::QuorumCommand, quota::QuotaCommand, security::SecurityCommand,
-    tier::TierCommand, top::TopArgs, topic::TopicCommand, txn::TxnCommand, user::UserCommand,
+    profile::ProfileCommand, quorum::QuorumCommand, quota::QuotaCommand, schema::SchemaArgs,
+    security::SecurityCommand, tier::TierCommand, top::TopArgs, topic::TopicCommand,
+    txn::TxnCommand, user::UserCommand,
 };
 use crate::output::OutputFormat;
 use crate::terminal::Color;
@@ -82,6 +83,11 @@ pub(crate) enum Command {
     Produce(ProduceArgs),
     /// Consume and print records
     Consume(ConsumeArgs),
+    /// Manage a schema registry: list, show, diff, register, check, delete, config, import, take-over
+    ///
+    /// Works with Ottla's registry and any other that has Confluent's API. Without --registry or the client config
+    /// schema.registry.url, it uses the registry that the brokers serve.
+    Schema(SchemaArgs),
     /// Manage named sets of brokers and client configs: list, show, set, use, delete, keys
     #[command(subcommand)]
     Profile(ProfileCommand),
@@ -144,8 +150,8 @@ pub(crate) enum Command {
     /// Check whether clients can use the cluster from this machine, and suggest fixes
     ///
     /// Checks the bootstrap address, advertised listeners, partitions, the offsets topic, the metadata quorum, clocks,
-    /// disks and, on the broker's machine, the open file limit. With --config, also checks a local node's
-    /// configuration, directories, certificates and, if no broker responds, ports. If that node is a dedicated
+    /// disks, the schema registry and, on the broker's machine, the open file limit. With --config, also checks a
+    /// local node's configuration, directories, certificates and, if no broker responds, ports. If that node is a dedicated
     /// controller, the cluster and port checks require --brokers. Makes no changes. The clock check compares this
     /// machine with the quorum leader; it does not check whether NTP is running.
     Doctor(DoctorArgs),

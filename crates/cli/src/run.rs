@@ -153,6 +153,7 @@ impl Command {
             | Self::Partition(_)
             | Self::Produce(_)
             | Self::Consume(_)
+            | Self::Schema(_)
             | Self::Load(_)
             | Self::Group(_)
             | Self::Txn(_)
@@ -294,6 +295,9 @@ async fn dispatch(
         }
         Some(Command::Produce(args)) => commands::produce::run(args, connection, terminal).await,
         Some(Command::Consume(args)) => commands::consume::run(args, connection, terminal).await,
+        Some(Command::Schema(args)) => {
+            Box::pin(commands::schema::run(args, connection, terminal)).await
+        }
         Some(Command::Group(command)) => commands::group::run(command, connection, terminal).await,
         Some(Command::Migrate(command)) => {
             Box::pin(commands::migrate::run(command, connection, terminal)).await

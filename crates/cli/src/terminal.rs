@@ -249,6 +249,9 @@ impl Reporter for Terminal {
                 with_template("reading manifests {wide_bar} {pos}/{len} partitions")
             }
             Task::Import => with_template("importing {wide_bar} {pos}/{len} partitions"),
+            Task::ReadSubjects => with_template("reading {wide_bar} {pos}/{len} subjects"),
+            Task::ReadSchemas => with_template("looking up ids {wide_bar} {pos}/{len} versions"),
+            Task::ImportSchemas => with_template("importing {wide_bar} {pos}/{len} {eta}"),
         }))
     }
 }

@@ -27,6 +27,7 @@ pub(crate) mod profile;
 pub(crate) mod quorum;
 pub(crate) mod quota;
 pub(crate) mod reassignment;
+pub(crate) mod schema;
 pub(crate) mod security;
 pub(crate) mod storage;
 pub(crate) mod tier;

@@ -1,0 +1,185 @@
+//! Registers a schema, or only checks whether it is compatible.
+
+use std::collections::BTreeSet;
+
+use ottla_transcoder::{RegistryClient, RegistryError};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::Definition;
+use super::requests::{fetch_live_versions, look_up, parse, subject_path, suggest_subject};
+use super::scope::fetch_level_if_permitted;
+use crate::{Exit, Failure};
+
+/// A registered schema.
+#[derive(Debug, Serialize)]
+pub struct Registration {
+    /// The subject.
+    pub subject: String,
+    /// The version that has the schema.
+    pub version: i32,
+    /// The schema id.
+    pub id: i32,
+    /// False if the subject had the schema already.
+    pub created: bool,
+    /// Ottla's warnings about changes that are compatible but harmful.
+    pub warnings: Vec<String>,
+}
+
+/// Whether a subject would accept a schema.
+#[derive(Debug, Serialize)]
+pub struct CompatibilityReport {
+    /// The subject.
+    pub subject: String,
+    /// The verdict.
+    pub compatible: bool,
+    /// The level that was applied; `None` if the user may not read it.
+    pub compatibility: Option<String>,
+    /// Why the schema is incompatible.
+    pub reasons: Vec<String>,
+    /// Changes that are compatible but harmful, or that there was nothing to compare with.
+    pub warnings: Vec<String>,
+}
+
+/// Older registries return no version.
+#[derive(Deserialize)]
+struct RegisterResponse {
+    id: i32,
+    version: Option<i32>,
+}
+
+#[derive(Deserialize)]
+struct CheckResponse {
+    is_compatible: bool,
+    messages: Option<Vec<String>>,
+}
+
+/// Registers a schema, unless the subject has it already.
+///
+/// # Errors
+/// Fails if the schema is invalid or incompatible.
+pub async fn register(
+    registry: &RegistryClient,
+    subject: &str,
+    definition: &Definition,
+    normalize: bool,
+) -> Result<Registration, Failure> {
+    let versions_before = fetch_live_versions(registry, subject).await?;
+
+    let query = normalize_query(normalize);
+    let path = format!("{}/versions?{query}", subject_path(subject));
+    let body = Value::Object(definition.to_request());
+    let response = registry.request("POST", &path, Some(&body)).await.map_err(explain_rejection)?;
+
+    let RegisterResponse { id, version } = parse(response.body)?;
+    let version = match version {
+        Some(version) => version,
+        None => look_up(registry, subject, definition, query).await?.version,
+    };
+
+    let created = !versions_before.contains(&version);
+    Ok(Registration {
+        subject: subject.to_owned(),
+        version,
+        id,
+        created,
+        warnings: response.warnings,
+    })
+}
+
+/// Without the parameter, the subject's config decides.
+fn normalize_query(normalize: bool) -> &'static str {
+    if normalize { "normalize=true" } else { "" }
+}
+
+fn explain_rejection(error: RegistryError) -> Failure {
+    let failure = Failure::from(error);
+    if failure.exit != Exit::Conflict {
+        return failure;
+    }
+
+    failure.with_hint(
+        "`ottla schema diff SUBJECT --file FILE` shows the change, and `ottla schema config SUBJECT` the \
+         compatibility level.",
+    )
+}
+
+/// Checks a schema against the versions that the subject's compatibility level names.
+///
+/// # Errors
+/// Fails if the schema is invalid. An incompatible schema is not an error.
+pub async fn check_compatibility(
+    registry: &RegistryClient,
+    subject: &str,
+    definition: &Definition,
+    normalize: bool,
+) -> Result<CompatibilityReport, Failure> {
+    let versions = fetch_live_versions(registry, subject).await?;
+    let level = fetch_level_if_permitted(registry, subject).await?;
+
+    let report = CompatibilityReport {
+        subject: subject.to_owned(),
+        compatible: true,
+        compatibility: level,
+        reasons: Vec::new(),
+        warnings: Vec::new(),
+    };
+    let body = Value::Object(definition.to_request());
+    let mut check = Check { registry, body, normalize, report };
+
+    match check.run("").await {
+        Err(error) if matches!(error.status(), Some(404 | 405)) => {
+            check.run_by_version(&versions).await?;
+        }
+        result => result?,
+    }
+
+    if versions.is_empty() {
+        // A misspelled subject passes every check.
+        let hint = suggest_subject(registry, subject).await;
+        let warning = format!("subject {subject} has no versions, so any schema is compatible");
+        check.report.warnings.push(format!("{warning}. {hint}"));
+    }
+    Ok(check.report)
+}
+
+struct Check<'a> {
+    registry: &'a RegistryClient,
+    body: Value,
+    normalize: bool,
+    report: CompatibilityReport,
+}
+
+impl Check<'_> {
+    /// For registries that can compare only with one version at a time.
+    async fn run_by_version(&mut self, versions: &BTreeSet<i32>) -> Result<(), RegistryError> {
+        // If the level is unknown, a false alarm is better than a missed one.
+        let level = self.report.compatibility.as_deref();
+        let is_transitive = level.is_none_or(|it| it.ends_with("_TRANSITIVE"));
+        let count = if is_transitive { versions.len() } else { 1 };
+
+        for version in versions.iter().rev().take(count) {
+            self.run(&format!("/{version}")).await?;
+            if !self.report.compatible {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// With an empty `version_path`, the registry selects the versions.
+    async fn run(&mut self, version_path: &str) -> Result<(), RegistryError> {
+        let subject = subject_path(&self.report.subject);
+        let query = normalize_query(self.normalize);
+        let path = format!("compatibility/{subject}/versions{version_path}?verbose=true&{query}");
+        let response = self.registry.request("POST", &path, Some(&self.body)).await?;
+
+        let CheckResponse { is_compatible, messages } = parse(response.body)?;
+        self.report.warnings.extend(response.warnings);
+        if !is_compatible {
+            self.report.compatible = false;
+            self.report.reasons = messages.unwrap_or_default();
+        }
+        Ok(())
+    }
+}
