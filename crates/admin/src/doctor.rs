@@ -16,10 +16,12 @@ mod node;
 mod permissions;
 mod readiness;
 mod report;
+mod schema_registry;
 
 use std::path::Path;
 
 use ottla_client::{Admin, HostPort};
+use ottla_transcoder::RegistryClient;
 
 pub use self::config_check::{ConfigReport, check_config};
 pub use self::endpoint::describe_port_owner;
@@ -32,6 +34,7 @@ use crate::settings::StartupCheck;
 #[derive(Default)]
 pub struct Doctor {
     node: Option<LocalNode>,
+    registry: Option<RegistryClient>,
     report: Report,
 }
 
@@ -55,6 +58,11 @@ impl Doctor {
         Ok(())
     }
 
+    /// Checks this schema registry with the cluster, besides those that the brokers serve.
+    pub fn add_registry(&mut self, registry: RegistryClient) {
+        self.registry = Some(registry);
+    }
+
     /// The address at which clients reach the checked node. `None` if it is controller-only or its config is invalid.
     pub fn node_address(&self) -> Option<HostPort> {
         self.node.as_ref()?.client_address()
@@ -74,7 +82,7 @@ impl Doctor {
         }
 
         if let Some(port) = Box::pin(bootstrap::check(admin, node, report)).await {
-            Box::pin(cluster::check(admin, port, node, report)).await;
+            Box::pin(cluster::check(admin, port, node, self.registry.as_ref(), report)).await;
         }
         self.into_report()
     }

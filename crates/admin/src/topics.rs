@@ -1,5 +1,6 @@
 //! Looks up, describes and trims topics.
 
+mod configs;
 mod describe;
 mod trim;
 
@@ -7,6 +8,7 @@ use ottla_cli_support::pluralize;
 use ottla_client::{Admin, TopicMetadata};
 use ottla_types::PartitionIndex;
 
+pub(crate) use self::configs::topics_with_enabled_config;
 pub use self::describe::{PartitionReport, TopicReport, add_log_offsets, describe_topic};
 pub use self::trim::TrimPlan;
 use crate::suggest::{is_missing, with_topic_suggestion};

@@ -2,9 +2,12 @@
 
 use ottla_cli_support::pluralize;
 use ottla_client::{Admin, QuorumDescription};
+use ottla_transcoder::RegistryClient;
 
 use super::node::LocalNode;
-use super::{Report, Verdict, bootstrap, describe_port_owner, leaders, machine, permissions};
+use super::{
+    Report, Verdict, bootstrap, describe_port_owner, leaders, machine, permissions, schema_registry,
+};
 use crate::diagnosis::{
     Contact, Diagnosis, DiskSpace, GapKind, Observations, QuorumState, Severity, Vantage, check,
     diagnose, find_capped_min_isr, observe,
@@ -15,6 +18,7 @@ pub(super) async fn check(
     admin: &Admin,
     port: u16,
     local: Option<&LocalNode>,
+    registry: Option<&RegistryClient>,
     report: &mut Report,
 ) {
     let (observed, connected) = match Box::pin(observe(admin, Vantage::Client)).await {
@@ -66,6 +70,9 @@ pub(super) async fn check(
     for broker in &serving {
         machine::check_open_files(&broker.node, report).await;
     }
+
+    let nodes = Vec::from_iter(serving.iter().map(|it| &it.node));
+    Box::pin(schema_registry::check(admin, &nodes, &observed.metadata, registry, report)).await;
 
     for unchecked in diagnosis.unchecked.iter().chain(&min_isr_gap) {
         report.add_unchecked(unchecked);

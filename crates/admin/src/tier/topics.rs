@@ -2,15 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use ottla_client::{Admin, ResourceType, TopicMetadata};
-use ottla_protocol::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
+use ottla_client::{Admin, TopicMetadata};
 use ottla_tier::{Catalog, METADATA_TOPIC};
-use ottla_types::{ErrorCode, TopicId};
+use ottla_types::TopicId;
 
 use super::catalog::CatalogReader;
+use crate::topics::topics_with_enabled_config;
 use crate::{Exit, Failure, Reporter};
-
-const TOPICS_PER_REQUEST: usize = 500;
 
 /// Rejects a change that would make remote segments unreadable, if `topic` is their only index.
 pub async fn protect_metadata_topic(
@@ -65,48 +63,8 @@ pub(super) async fn tiered_topics(
     let mut topics = admin.client().metadata(None, false).await?.topics;
 
     // The catalog lacks a topic whose copies all fail, or whose metadata is lost.
-    let enabled = topics_with_tiering_enabled(admin, &topics).await?;
+    let enabled = topics_with_enabled_config(admin, &topics, &["remote.storage.enable"]).await?;
     topics.retain(|topic| ids.contains(&topic.id) || enabled.contains(&topic.name));
     topics.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(topics)
-}
-
-/// Omits the topics whose configs this principal may not describe.
-async fn topics_with_tiering_enabled(
-    admin: &Admin,
-    topics: &[TopicMetadata],
-) -> Result<BTreeSet<String>, Failure> {
-    let resource = |topic: &TopicMetadata| DescribeConfigsResource {
-        resource_type: ResourceType::Topic.code(),
-        resource_name: topic.name.as_str().into(),
-        configuration_keys: Some(vec!["remote.storage.enable".into()]),
-    };
-
-    let mut enabled = BTreeSet::new();
-    for chunk in topics.chunks(TOPICS_PER_REQUEST) {
-        let resources = chunk.iter().map(resource).collect();
-        let request = DescribeConfigsRequest { resources, ..Default::default() };
-        let response = admin.client().connect_to_any_broker().await?.send(&request).await?;
-
-        for result in &response.results {
-            let name = result.resource_name.to_string();
-            match ErrorCode::from_code(result.error_code).unwrap_or(ErrorCode::UnknownServerError) {
-                ErrorCode::None => {}
-                ErrorCode::TopicAuthorizationFailed | ErrorCode::UnknownTopicOrPartition => {
-                    continue;
-                }
-                code => {
-                    let text = format!("failed to describe the configs of topic {name}: {code}");
-                    return Err(Failure::new(Exit::Failed, text));
-                }
-            }
-
-            let mut values = result.configs.iter().filter_map(|config| config.value.as_ref());
-            if values.any(|value| value.eq_ignore_ascii_case("true")) {
-                enabled.insert(name);
-            }
-        }
-    }
-
-    Ok(enabled)
 }

@@ -11,6 +11,7 @@ use ottla_admin::{Exit, Failure};
 use crate::args::{ConnectionArgs, Origin};
 use crate::connect::create_admin;
 use crate::output::{Render, Text};
+use crate::registry_args::RegistryArgs;
 use crate::terminal::Terminal;
 
 /// Arguments of `ottla doctor`.
@@ -22,6 +23,8 @@ pub(crate) struct DoctorArgs {
     /// Set a config, overriding the --config file and the environment (repeatable)
     #[arg(long = "override", value_name = "KEY=VALUE")]
     overrides: Vec<String>,
+    #[command(flatten)]
+    registry: RegistryArgs,
 }
 
 impl Render for Report {
@@ -75,6 +78,13 @@ pub(crate) async fn run(
     let mut doctor = Doctor::default();
     if let Some(file) = &args.config {
         doctor.check_node(file, &args.overrides, check_startup).await?;
+    }
+
+    let configs = &connection.configs.properties;
+    let configured_url = configs.get("schema.registry.url").filter(|url| !url.trim().is_empty());
+    let RegistryArgs { registry: url, registry_ca_file } = &args.registry;
+    if url.is_some() || registry_ca_file.is_some() || configured_url.is_some() {
+        doctor.add_registry(args.registry.client(&connection).await?);
     }
 
     let report = match choose_brokers(&args, &connection, &doctor) {
