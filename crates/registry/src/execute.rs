@@ -38,6 +38,9 @@ pub struct Outcome {
     pub warnings: Vec<String>,
     /// What the records change, for the audit log.
     pub audit: Option<String>,
+    /// Whether a [`ById`](crate::RequestKind::ById) request chose among contexts, so that a newer state might give
+    /// another schema. If the state may be stale, execute the request again on a current one.
+    pub is_provisional: bool,
 }
 
 /// Everything that one request can see.

@@ -25,7 +25,7 @@ pub struct Request {
 pub enum RequestKind {
     /// Any state, even an empty one.
     Static,
-    /// A stale state will do if the request succeeds on it.
+    /// A stale state will do if the outcome is a success and not [provisional](crate::Outcome::is_provisional).
     ById,
     /// A current state.
     Read,

@@ -229,8 +229,7 @@ impl State {
             return self.versions(subject, deleted).next_back();
         }
 
-        let subject = self.subjects.get(subject)?;
-        let version = subject.versions.get(subject.position(number).ok()?)?;
+        let version = self.subjects.get(subject)?.version(number)?;
         (deleted || !version.is_deleted).then_some(version)
     }
 
@@ -336,6 +335,10 @@ impl fmt::Debug for State {
 impl Subject {
     pub(crate) fn is_live(&self) -> bool {
         self.live_versions > 0
+    }
+
+    fn version(&self, number: i32) -> Option<&Version> {
+        self.versions.get(self.position(number).ok()?)
     }
 
     fn position(&self, number: i32) -> Result<usize, usize> {

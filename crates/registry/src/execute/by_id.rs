@@ -16,7 +16,7 @@ impl<'a> Call<'a> {
         let schema = self.find_readable(key)?;
         let uses = self.state.uses(schema).filter(|it| self.is_listed(it));
 
-        match view {
+        let outcome = match view {
             SchemaView::Object => self.schema_outcome(schema),
             SchemaView::Text => Ok(Outcome::text(self.formatted_text(schema)?)),
             SchemaView::Subjects => {
@@ -26,7 +26,8 @@ impl<'a> Call<'a> {
             }
             SchemaView::Versions => self
                 .list(&mut uses.map(|it| json!({"subject": *it.subject, "version": it.version}))),
-        }
+        }?;
+        Ok(Outcome { is_provisional: self.is_fallback(key, schema), ..outcome })
     }
 
     pub(super) fn list_guid_ids(&self, guid: Guid) -> Result<Outcome, ApiError> {
@@ -102,6 +103,18 @@ impl<'a> Call<'a> {
             self.state.is_version_of(schema, &format!("{context}{hint}")).then_some(schema)
         });
         elsewhere.or(own)
+    }
+
+    /// Whether the id was found outside the unqualified subject that the request names, although there are several
+    /// contexts in which that subject could get the id.
+    fn is_fallback(&self, key: SchemaKey, schema: &StoredSchema) -> bool {
+        let hint = &self.query.subject;
+        let is_unqualified = !hint.is_empty() && names::context_of(hint).is_empty();
+
+        matches!(key, SchemaKey::Id(_))
+            && is_unqualified
+            && !self.state.is_version_of(schema, hint)
+            && self.state.named_contexts().next().is_some()
     }
 
     /// The error for a schema that is missing or denied. It depends only on the caller, so it reveals no ids.

@@ -3,24 +3,28 @@
 use std::sync::Arc;
 
 use super::replay::entry_bytes;
-use super::{GuidEntry, Referral, State, Stats, Subject, Use, Version};
+use super::{Context, GuidEntry, Referral, State, Stats, Subject, Use, Version};
 use crate::record::{EntryKey, EntryKind, VersionValue};
 use crate::schema::Content;
 use crate::{SchemaId, StoredSchema, names};
 
 impl State {
     pub(super) fn put_version(&mut self, subject: &Arc<str>, number: i32, value: VersionValue) {
-        // A soft delete repeats the schema. Keeping the stored one keeps it in the cache.
-        if let Some(old) = self.version(subject, number, true)
-            && old.schema.id == value.id
-            && old.schema.content == value.content
-        {
-            self.set_deleted(subject, number, value.is_deleted);
-            return;
-        }
+        // All versions share one copy of the subject's name.
+        let known = self.subjects.get_key_value(subject);
+        let subject = known.map_or(subject, |it| it.0).clone();
 
-        self.remove_version(subject, number);
-        self.add_version(subject, number, value);
+        match known.and_then(|it| it.1.version(number)) {
+            // A soft delete repeats the schema. Keeping the stored one keeps it in the cache.
+            Some(old) if old.schema.id == value.id && old.schema.content == value.content => {
+                self.set_deleted(&subject, number, value.is_deleted);
+            }
+            None if self.conflicts.is_empty() => self.add_version(subject, number, value),
+            _ => {
+                self.remove_version(&subject, number);
+                self.add_version(subject, number, value);
+            }
+        }
     }
 
     pub(super) fn soft_delete_up_to(&mut self, subject: &str, highest: i32) {
@@ -62,9 +66,7 @@ impl State {
         true
     }
 
-    fn add_version(&mut self, subject: &Arc<str>, number: i32, value: VersionValue) {
-        // Share one copy of the name among all versions.
-        let subject = self.subjects.get_key_value(subject).map_or(subject, |it| it.0).clone();
+    fn add_version(&mut self, subject: Arc<str>, number: i32, value: VersionValue) {
         let usage = Use { id: value.id, subject: subject.clone(), version: number };
 
         let context = self.context_mut(names::context_of(&subject));
@@ -77,8 +79,14 @@ impl State {
         }
 
         context.uses.insert(usage);
-        let prefix = context.prefix.clone();
-        let schema = existing.unwrap_or_else(|| self.add_schema(prefix, value.id, value.content));
+        let schema = match existing {
+            Some(schema) => schema,
+            None => {
+                let schema = context.add_schema(value.id, value.content);
+                self.index_schema(&schema);
+                schema
+            }
+        };
 
         self.index_bytes += entry_bytes(&subject);
         let entry = self.subjects.entry(subject).or_default();
@@ -113,23 +121,12 @@ impl State {
         Some(version)
     }
 
-    fn add_schema(
-        &mut self,
-        prefix: Arc<str>,
-        id: SchemaId,
-        content: Content,
-    ) -> Arc<StoredSchema> {
-        let schema = Arc::new(StoredSchema::new(prefix, id, content));
+    fn index_schema(&mut self, schema: &StoredSchema) {
+        self.guids.insert(guid_entry(schema));
+        self.referrals.extend(referrals(schema));
 
-        let context = self.context_mut(&schema.context);
-        context.schemas.insert(id, schema.clone());
-        context.highest_id = context.highest_id.max(id);
-
-        self.guids.insert(guid_entry(&schema));
-        self.referrals.extend(referrals(&schema));
         self.stats.schemas += 1;
         self.stats.text_bytes += schema.bytes;
-        schema
     }
 
     fn remove_schema(&mut self, schema: &StoredSchema) {
@@ -149,7 +146,7 @@ impl State {
 
         for usage in uses.range(Use::first(removed.id)..).take_while(|it| it.id == removed.id) {
             if let Some(value) = self.take_conflict(&usage.subject, usage.version) {
-                self.add_version(&usage.subject, usage.version, value);
+                self.add_version(usage.subject.clone(), usage.version, value);
             }
         }
     }
@@ -161,6 +158,16 @@ impl State {
         let usage = Use { id: value.id, subject: key.scope, version: number };
         self.context_mut(names::context_of(subject)).conflicting_uses.remove(&usage);
         Some(value)
+    }
+}
+
+impl Context {
+    fn add_schema(&mut self, id: SchemaId, content: Content) -> Arc<StoredSchema> {
+        let schema = Arc::new(StoredSchema::new(self.prefix.clone(), id, content));
+
+        self.schemas.insert(id, schema.clone());
+        self.highest_id = self.highest_id.max(id);
+        schema
     }
 }
 

@@ -224,6 +224,21 @@ fn contexts_have_their_own_ids_and_references() {
 }
 
 #[test]
+fn id_that_is_chosen_among_contexts_is_provisional() {
+    let mut registry = run("POST /subjects/s/versions $INT => ok");
+    assert!(!registry.send("GET", "/schemas/ids/1?subject=t", "").unwrap().is_provisional);
+
+    registry.run("POST /subjects/:.c:r/versions $EMPTY => ok");
+    for (subject, expected) in
+        [("", false), ("s", false), (":.c:r", false), ("r", true), ("t", true)]
+    {
+        let outcome =
+            registry.send("GET", &format!("/schemas/ids/1?subject={subject}"), "").unwrap();
+        assert_eq!(outcome.is_provisional, expected, "{subject}");
+    }
+}
+
+#[test]
 fn harmful_change_warns_or_is_rejected() {
     let body = expand(r#"{"schema":$MICROS}"#);
     let mut registry = run("POST /subjects/s/versions $MILLIS => ok");

@@ -34,7 +34,7 @@ impl Access for Grants {
 fn permission(operation: Operation, resource: Resource<'_>) -> String {
     match resource {
         Resource::Subject(subject) => format!("{operation:?} {subject}"),
-        Resource::Cluster => format!("{operation:?} cluster"),
+        _ => format!("{operation:?} cluster"),
     }
 }
 

@@ -1,7 +1,11 @@
 //! The bounds on sizes, references and work.
 
-use ottla_registry::Record;
-use ottla_registry::limits::{BODY_BYTES_MAX, CONTEXTS_MAX, CONTRACT_BYTES_MAX, NAME_BYTES_MAX};
+use std::sync::Arc;
+
+use ottla_registry::limits::{
+    BODY_BYTES_MAX, CACHED_BYTES_MAX, CONTEXTS_MAX, CONTRACT_BYTES_MAX, NAME_BYTES_MAX,
+};
+use ottla_registry::{Record, SchemaId, SchemaKey};
 use ottla_serdes::limits::{IMPORTS_MAX, TEXT_BYTES_MAX};
 use serde_json::{Value, json};
 
@@ -116,6 +120,34 @@ fn bounds_the_work_for_many_large_versions() {
         POST /compatibility/subjects/s/versions {"schema":"\"long\""} => error 42209 not transitive
         "#,
     );
+}
+
+#[test]
+fn cache_evicts_what_was_not_used() {
+    let mut registry = Registry::default();
+    let metadata = json!({"sensitive": ["x".repeat(1 << 20)]});
+    store(&mut registry, "large", 1, &json!({"id": 1, "schema": "\"int\"", "metadata": metadata}));
+
+    let ids = 2..=2 * (CACHED_BYTES_MAX >> 20);
+    let references = json!([{"name": "n", "subject": "large", "version": 1}]);
+    for id in ids.clone() {
+        store(
+            &mut registry,
+            "s",
+            id,
+            &json!({"id": id, "schema": "\"int\"", "references": references}),
+        );
+    }
+
+    let compile = |id: usize| {
+        let stored = registry.state.find(SchemaKey::Id(SchemaId(id.try_into().unwrap()))).unwrap();
+        Arc::downgrade(&registry.cache.compile(&registry.state, stored).unwrap())
+    };
+    let compiled: Vec<_> = ids.map(compile).collect();
+
+    let kept = compiled.iter().filter(|it| it.strong_count() > 0).count();
+    assert_eq!(kept, (CACHED_BYTES_MAX >> 20) - 1);
+    assert_eq!(compiled.last().unwrap().strong_count(), 1);
 }
 
 #[test]
