@@ -53,8 +53,9 @@ pub async fn registry_url_of(admin: &Admin, broker: NodeId) -> Result<Option<Str
     let resource = ConfigResource::new(ResourceType::Broker, broker.to_string());
     let entries = admin.describe_configs(&resource, Some(&[STATUS_KEY]), false).await?;
 
+    // Like every status page, the value is JSON: a string, or null.
     let entry = entries.into_iter().find(|entry| entry.name == STATUS_KEY);
-    Ok(entry.and_then(|entry| entry.value).filter(|url| !url.is_empty()))
+    Ok(entry.and_then(|entry| serde_json::from_str(&entry.value?).ok()))
 }
 
 /// A remote broker's loopback address would lead to an unrelated process on this host.
