@@ -8,14 +8,14 @@ import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { after, before } from "node:test";
 import type { Payload } from "../src/lib/types";
-import { browserTest, click, closeAll, downloaded, inspect, see, submit } from "./support/browser";
+import { browserTest, click, closeAll, downloaded, fill, inspect, see, submit } from "./support/browser";
 import { createProduceAndFind } from "./support/main_views";
 import { api, type Cluster, directory, startDev, stop, until } from "./support/processes";
 
+const USER = '{"type":"record","name":"User","fields":[{"name":"name","type":"string"},{"name":"age","type":"int"}]}';
 const SCHEMAS: Record<string, object> = {
-  "/schemas/ids/1": {
-    schema: '{"type":"record","name":"User","fields":[{"name":"name","type":"string"},{"name":"age","type":"int"}]}',
-  },
+  "/schemas/ids/1": { schema: USER },
+  "/subjects/encoded-value/versions/latest": { id: 1, schema: USER },
   "/schemas/ids/2": {
     schemaType: "PROTOBUF",
     schema: 'syntax = "proto3"; import "shop/money.proto"; message Sale { Money price = 1; }',
@@ -122,7 +122,7 @@ browserTest("Avro, Protobuf and JSON Schema records are decoded and filtered", a
     '{"name":"Ada","age":36}',
     '{"price":{"cents":1250}}',
     '{"plain":true}',
-    "schema 9: not found in the schema registry",
+    /schema 9: .* responded with 404 Not Found/,
   ])
     await see(page, text);
   await inspect(page, "encoded");
@@ -130,6 +130,15 @@ browserTest("Avro, Protobuf and JSON Schema records are decoded and filtered", a
     `${node.console}topic?name=encoded&filter=${encodeURIComponent("value.age > 30 or value.price.cents = 1250")}`,
   );
   await see(page, "2 records · 4 of 4 offsets searched");
+
+  await click(page, "Produce");
+  await fill(page.getByRole("dialog"), { Encoding: "JSON with a schema", Value: '{"name":"Bob","age":"old"}' });
+  await page.getByRole("dialog").locator("button[type=submit]").click();
+  await see(page, "field age: expected int");
+  await inspect(page, "produce-schema");
+  await submit(page, { Value: '{"name":"Bob","age":41}' });
+  await page.goto(`${node.console}topic?name=encoded`);
+  await see(page, '{"name":"Bob","age":41}');
 });
 
 browserTest("a deep schema is decoded, and a record that exhausts the decoder's memory is not", async (page) => {
@@ -140,7 +149,7 @@ browserTest("a deep schema is decoded, and a record that exhausts the decoder's 
   await node.run("produce bombs --input json", framed.map((it) => `{"value_base64":"${btoa(it)}"}\n`).join(""));
 
   await page.goto(`${node.console}topic?name=bombs&from=oldest&open=0:1`);
-  await see(page, /Not decoded: schema 5: .*(too much memory|crashed the decoder|took too long)/);
+  await see(page, /Not decoded: schema 5: .*(too much memory|crashed the transcoder|took too long)/);
   await see(page, '{"name":"Ada","age":36}');
   await see(page, /^{}$/);
 

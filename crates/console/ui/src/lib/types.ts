@@ -176,7 +176,8 @@ export interface Payload {
   text: string;
   truncated: boolean;
   bytes: number;
-  schemaId: number | null;
+  /** A number, or a GUID from a header. */
+  schemaId: number | string | null;
   error: string | null;
 }
 

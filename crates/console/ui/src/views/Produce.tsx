@@ -44,8 +44,52 @@ function useHasSchema(topic: string): boolean {
   return newest.data?.records.some((it) => hasSchemaId(it.value)) ?? false;
 }
 
+/** The latest version of a subject; `message` is for Protobuf. */
+interface SchemaChoice {
+  subject: string;
+  message: string | null;
+}
+
+interface Schemas {
+  keySchema?: SchemaChoice;
+  valueSchema?: SchemaChoice;
+}
+
+function schemaChoice(subject: string, message: string): SchemaChoice | undefined {
+  return subject === "" ? undefined : { subject, message: message.trim() || null };
+}
+
+/** The line for `ottla produce`, where a part with a schema is JSON, not a string. Parsing would round its numbers. */
+function inputLine(record: Record<string, unknown>, { keySchema, valueSchema }: Schemas): string {
+  const fields = Object.entries(record).flatMap(([name, it]) => {
+    const isJson = typeof it === "string" && ((name === "key" && keySchema) || (name === "value" && valueSchema));
+    return it === undefined ? [] : [`"${name}":${isJson ? lines(it).join("") : JSON.stringify(it)}`];
+  });
+  return `{${fields.join(",")}}`;
+}
+
+function schemaFlags({ keySchema, valueSchema }: Schemas): string[] {
+  const flags = {
+    "value-schema": valueSchema?.subject,
+    message: valueSchema?.message,
+    "key-schema": keySchema?.subject,
+    "key-message": keySchema?.message,
+  };
+  return Object.entries(flags).flatMap(([name, it]) => (it ? [`--${name}=${it}`] : []));
+}
+
 export function Produce({ name, partitions }: { name: string; partitions: number }): JSX.Element {
-  const [form, bind] = useForm({ key: "", value: "", headers: "", partition: "", encoding: "text" });
+  const [form, bind] = useForm({
+    key: "",
+    value: "",
+    headers: "",
+    partition: "",
+    encoding: "text",
+    subject: `${name}-value`,
+    message: "",
+    keySubject: "",
+    keyMessage: "",
+  });
   const hasSchema = useHasSchema(name);
   const headers = lines(form.headers).map((line) => {
     const at = line.indexOf("=");
@@ -57,18 +101,21 @@ export function Produce({ name, partitions }: { name: string; partitions: number
     form.encoding === "base64"
       ? { value_base64: form.value.replace(/\s/g, "") }
       : { value: form.encoding === "null" ? null : form.value };
-  const line = JSON.stringify({
-    key: form.key || undefined,
-    ...value,
-    headers: headers.length > 0 ? headers : undefined,
-  });
-  const command = commandLine(
-    useConsole().brokers,
-    words("produce", [name], { input: "json", partition: form.partition }),
-  );
+  const record = { key: form.key || undefined, ...value, headers: headers.length > 0 ? headers : undefined };
+  // A tombstone's key must be encoded like that of the record that it deletes.
+  const canEncodeKey = form.encoding === "schema" || form.encoding === "null";
+  const schemas: Schemas = {
+    keySchema: canEncodeKey ? schemaChoice(form.keySubject.trim(), form.keyMessage) : undefined,
+    valueSchema: form.encoding === "schema" ? schemaChoice(form.subject.trim(), form.message) : undefined,
+  };
+  const isSubjectMissing = form.encoding === "schema" && !schemas.valueSchema;
+  const [, ...rest] = words("produce", [name], { input: "json", partition: form.partition });
+  const flags = schemaFlags(schemas);
+  const command = commandLine(useConsole().brokers, ["produce", ...flags, ...rest]);
   const produce = async (): Promise<string[]> => {
     const partition = form.partition === "" ? null : Number(form.partition);
-    const sent = await call<{ partition: number; offset: Int }>("produce", { topic: name, line, partition });
+    const request = { topic: name, line: JSON.stringify(record), partition, ...schemas };
+    const sent = await call<{ partition: number; offset: Int }>("produce", request);
     events.dispatchEvent(new Event("changed"));
     return [`Produced to partition ${sent.partition} at offset ${sent.offset}`];
   };
@@ -76,7 +123,7 @@ export function Produce({ name, partitions }: { name: string; partitions: number
     <Dialog
       title={`Produce to ${name}`}
       submit="Produce"
-      isReady={!isHeaderInvalid && !isValueInvalid}
+      isReady={!isHeaderInvalid && !isValueInvalid && !isSubjectMissing}
       onSubmit={produce}
     >
       <Field label="Key">
@@ -93,7 +140,7 @@ export function Produce({ name, partitions }: { name: string; partitions: number
       {hasSchema && form.encoding === "text" && (
         <Notice tone="warning">
           This topic's values start with a schema id. Text is sent without one, so its consumers will fail on this
-          record.
+          record. Select the encoding <em>JSON with a schema</em>.
         </Notice>
       )}
       {isValueInvalid && <Notice tone="warning">The value is not padded base64.</Notice>}
@@ -106,6 +153,7 @@ export function Produce({ name, partitions }: { name: string; partitions: number
             <Options
               of={[
                 ["text", "Text or JSON"],
+                ["schema", "JSON with a schema"],
                 ["base64", "Base64"],
                 ["null", "Null (tombstone)"],
               ]}
@@ -116,11 +164,31 @@ export function Produce({ name, partitions }: { name: string; partitions: number
           <input type="number" min={0} max={partitions - 1} placeholder="by key" {...bind("partition")} />
         </Field>
       </div>
+      {form.encoding === "schema" && (
+        <div class="row">
+          <Field label="Subject" hint="Its latest version encodes the value.">
+            <input class="mono" spellcheck={false} {...bind("subject")} />
+          </Field>
+          <Field label="Message" hint="Only for Protobuf.">
+            <input class="mono" placeholder="the first" spellcheck={false} {...bind("message")} />
+          </Field>
+        </div>
+      )}
+      {canEncodeKey && (
+        <div class="row">
+          <Field label="Subject of the key" hint="Without one, the key is sent as text.">
+            <input class="mono" placeholder="none" spellcheck={false} {...bind("keySubject")} />
+          </Field>
+          <Field label="Message of the key" hint="Only for Protobuf.">
+            <input class="mono" placeholder="the first" spellcheck={false} {...bind("keyMessage")} />
+          </Field>
+        </div>
+      )}
       <Field label="Headers" hint="One name=value per line.">
         <textarea class="mono" rows={2} spellcheck={false} {...bind("headers")} />
       </Field>
       {isHeaderInvalid && <Notice tone="warning">Each header needs a = between its name and its value.</Notice>}
-      <CommandLine text={`printf '%s\\n' ${quote(line)} | ${command}`} />
+      <CommandLine text={`printf '%s\\n' ${quote(inputLine(record, schemas))} | ${command}`} />
     </Dialog>
   );
 }

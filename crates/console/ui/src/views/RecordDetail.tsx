@@ -148,10 +148,10 @@ function Content({ title, payload, onSave }: { title: string; payload: Payload; 
           Not decoded: <Name text={payload.error} />
         </Notice>
       )}
-      {!hasSchemaRegistry && hasSchemaId(payload) && (
+      {!hasSchemaRegistry && payload.schemaId === null && hasSchemaId(payload) && (
         <Notice>
-          This starts like a schema id. To decode it, set <code>ottla.console.schema.registry.url</code> or{" "}
-          <code>--schema-registry</code>.
+          This starts like a schema id. Automatic decoding needs a registry: the brokers' own, or the one in{" "}
+          <code>ottla.console.schema.registry.url</code> or <code>--schema-registry</code>.
         </Notice>
       )}
       {text !== "" && (
