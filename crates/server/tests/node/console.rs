@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -33,8 +33,26 @@ fn send(
 
 /// Calls the API as the page does. A status other than 200 is an error.
 pub(crate) fn call(http: &str, name: &str, body: &Value) -> Result<Value> {
+    call_with_headers(http, name, "", body)
+}
+
+/// Signs in with SASL/PLAIN, and returns the header line with the session's cookie.
+pub(crate) fn sign_in(http: &str, user: &str, password: &str) -> Result<String> {
+    let credentials = json!({"user": user, "password": password, "mechanism": "PLAIN"});
+    let (head, body) = send(http, ("POST", "/console/api/sign-in"), "", &credentials.to_string())?;
+
+    let cookie = head.lines().find_map(|line| line.strip_prefix("set-cookie: ")?.split(';').next());
+    Ok(format!("Cookie: {}\r\n", cookie.context(body)?))
+}
+
+pub(crate) fn call_with_headers(
+    http: &str,
+    name: &str,
+    headers: &str,
+    body: &Value,
+) -> Result<Value> {
     let (head, body) =
-        send(http, ("POST", &format!("/console/api/{name}")), "", &body.to_string())?;
+        send(http, ("POST", &format!("/console/api/{name}")), headers, &body.to_string())?;
 
     ensure!(
         head.starts_with("HTTP/1.1 200"),

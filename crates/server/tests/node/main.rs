@@ -52,6 +52,7 @@ mod quorum_membership;
 mod reassignments;
 mod recompression;
 mod recovery;
+mod schema_records;
 mod security;
 mod security_init;
 mod shared_host;

@@ -16,7 +16,8 @@ use crate::support::{
 };
 
 const TIMEOUT: Duration = Duration::from_secs(40);
-const PLAIN_LOGIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
+pub(crate) const PLAIN_LOGIN_MODULE: &str =
+    "org.apache.kafka.common.security.plain.PlainLoginModule";
 
 /// A node with one secured client listener.
 pub(crate) struct SecuredNode {
@@ -72,7 +73,7 @@ impl SecuredNode {
 }
 
 /// Client properties for authenticating with SASL/PLAIN.
-fn plain_client_config(user: &str, password: &str) -> [String; 3] {
+pub(crate) fn plain_client_config(user: &str, password: &str) -> [String; 3] {
     [
         "security.protocol=SASL_PLAINTEXT".to_owned(),
         "sasl.mechanism=PLAIN".to_owned(),
