@@ -46,6 +46,7 @@ pub(crate) struct Call {
 impl Api {
     pub(crate) fn new(context: Arc<Context>, config: &RegistryConfig) -> Self {
         let mut settings = Settings::default();
+        context.node.cluster_id().clone_into(&mut settings.cluster_id);
         settings.rejects_warnings = config.rejects_warnings;
         settings.text_bytes_max = usize::try_from(config.text_bytes_max).unwrap_or(usize::MAX);
 
@@ -59,8 +60,8 @@ impl Api {
         match call.request.kind() {
             RequestKind::Static => self.execute(call, latest).await,
             RequestKind::ById => match self.execute(call, latest).await {
-                Ok(outcome) => Ok(outcome),
-                Err(_) => Ok(self.execute_on_current(call).await?.1),
+                Ok(outcome) if !outcome.is_provisional => Ok(outcome),
+                _ => Ok(self.execute_on_current(call).await?.1),
             },
             RequestKind::Write => self.write(call).await,
             _ => Ok(self.execute_on_current(call).await?.1),
@@ -168,7 +169,9 @@ impl Api {
         match self.execute(call, stale.clone()).await {
             // The condition of the append proves that the state was current.
             Ok(outcome) if !outcome.records.is_empty() => Ok((stale, outcome)),
-            Ok(outcome) if tolerates_stale_state(&call.request) => Ok((stale, outcome)),
+            Ok(outcome) if !outcome.is_provisional && tolerates_stale_state(&call.request) => {
+                Ok((stale, outcome))
+            }
             Err(error) if error.code() == code::DENIED => Err(error),
             _ => Err(unavailable),
         }

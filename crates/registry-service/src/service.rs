@@ -64,6 +64,7 @@ impl SchemaRegistry {
 
         let serving = http::serve(context.clone(), listener, security);
         context.runtime.spawn(essential::task("schema registry listener", serving));
+        context.runtime.spawn(essential::task("schema takeover", topic::repair(context.clone())));
         Ok(())
     }
 

@@ -6,6 +6,7 @@
 mod append;
 mod creation;
 mod log_end;
+mod repair;
 mod replay;
 
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use tokio::sync::watch;
 
 pub(crate) use append::{AppendError, Appended};
 pub(crate) use log_end::look_up_ends;
+pub(crate) use repair::repair;
 pub(crate) use replay::replay;
 
 /// The end of the client id with which a broker asks for the log end.

@@ -11,6 +11,7 @@ use hyper::{Method, Response, StatusCode};
 use ottla_config::RegistryConfig;
 use ottla_metrics::{label, table};
 use ottla_net::TlsPeer;
+use ottla_registry::limits::BODY_BYTES_MAX;
 use ottla_registry::{ApiError, Request, RequestKind};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -19,8 +20,6 @@ use crate::api::{Api, Call, code, internal_error};
 use crate::context::Context;
 use crate::{AuthenticationError, Caller, ClientCredentials, Security};
 
-/// Enough for the largest schema after JSON escaping.
-const BODY_BYTES_MAX: usize = 4 << 20;
 /// The memory for the bodies of all requests and responses.
 const BUFFERED_BYTES_MAX: usize = 128 << 20;
 /// Smaller responses need no share of that, so that lookups by id work while it is exhausted.
