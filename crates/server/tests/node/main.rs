@@ -53,6 +53,7 @@ mod reassignments;
 mod recompression;
 mod recovery;
 mod schema_records;
+mod schema_registry;
 mod security;
 mod security_init;
 mod shared_host;
