@@ -21,7 +21,7 @@ pub enum Operation {
     Delete,
     /// Read a config or a mode.
     DescribeConfigs,
-    /// Change a config or a mode. On the cluster, also import schemas.
+    /// Change a config or a mode, or register with `force=true`. On the cluster, also import schemas.
     AlterConfigs,
 }
 
@@ -37,6 +37,7 @@ pub enum Resource<'a> {
 
 /// Allows everything.
 #[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
 pub struct AllowAll;
 
 impl Access for AllowAll {

@@ -30,6 +30,7 @@ pub(crate) mod code {
     pub(crate) const INVALID_SUBJECT: u32 = 42208;
     pub(crate) const TOO_LARGE: u32 = 42209;
     pub(crate) const INVALID_RULE_SET: u32 = 42210;
+    pub(crate) const CONTEXT_NOT_EMPTY: u32 = 42211;
 }
 
 /// An error response.

@@ -15,10 +15,11 @@ mod settings;
 use ottla_serdes::SchemaType;
 use serde_json::{Value, json};
 
+pub(crate) use self::by_id::is_quick_to_read;
 use crate::config::Mode;
 use crate::error::{ApiError, code, fail};
 use crate::request::{Action, Query, SubjectAction};
-use crate::{Access, Operation, Record, Request, SchemaCache, Settings, State, names};
+use crate::{Access, Operation, Record, Request, Resource, SchemaCache, Settings, State, names};
 
 /// The version of Confluent's API that is implemented.
 const API_VERSION: &str = "8.3.0";
@@ -95,10 +96,10 @@ impl Call<'_> {
                 self.authorize(Operation::Delete, name)?
             }
             SubjectAction::GetVersion(number) | SubjectAction::GetText(number) => {
-                self.search_contexts(self.authorize_version(name, *number)?)
+                self.search_contexts(self.authorize_version(name, *number)?)?
             }
             SubjectAction::Lookup(_) => {
-                self.search_contexts(self.authorize(Operation::Describe, name)?)
+                self.search_contexts(self.authorize(Operation::Describe, name)?)?
             }
             _ => self.authorize(Operation::Describe, name)?,
         };
@@ -118,16 +119,20 @@ impl Call<'_> {
     }
 
     /// Like Confluent, reads a subject from another context if the default context does not have it.
-    fn search_contexts(&self, subject: String) -> String {
+    fn search_contexts(&self, subject: String) -> Result<String, ApiError> {
         if !names::context_of(&subject).is_empty() || self.state.subject(&subject, true).is_some() {
-            return subject;
+            return Ok(subject);
         }
 
         let found =
             self.state.named_contexts().map(|context| format!("{context}{subject}")).find(|it| {
                 self.state.subject(it, self.query.deleted).is_some() && self.can_describe(it)
             });
-        found.unwrap_or(subject)
+        let Some(found) = found else { return Ok(subject) };
+
+        // The audit log must name the subject that is read.
+        self.require(Operation::Describe, Resource::Subject(&found))?;
+        Ok(found)
     }
 
     fn ensure_writable(&self, scope: &str) -> Result<(), ApiError> {

@@ -42,6 +42,16 @@ pub(crate) fn is_context(scope: &str) -> bool {
     context_of(scope).len() == scope.len()
 }
 
+/// Whether `subject` is in the context of `prefix`, which may be [`ANY_CONTEXT`], and starts with it.
+pub(crate) fn has_prefix(subject: &str, prefix: &str) -> bool {
+    let context = context_of(subject);
+
+    match prefix.strip_prefix(ANY_CONTEXT) {
+        Some(start) => subject.strip_prefix(context).is_some_and(|name| name.starts_with(start)),
+        None => context == context_of(prefix) && subject.starts_with(prefix),
+    }
+}
+
 /// The context called `.name`, `name` or `:.name:`.
 pub(crate) fn parse_context(name: &str) -> Option<String> {
     let name = name.trim_matches(':');

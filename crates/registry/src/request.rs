@@ -10,8 +10,9 @@ pub(crate) use self::body::Submission;
 pub(crate) use self::query::Query;
 use crate::config::Mode;
 use crate::error::{ApiError, code, fail};
+use crate::execute::is_quick_to_read;
 use crate::limits::BODY_BYTES_MAX;
-use crate::{Guid, SchemaKey};
+use crate::{Guid, SchemaKey, State};
 
 /// A request that can be [executed](crate::execute) any number of times.
 #[derive(Debug)]
@@ -22,6 +23,7 @@ pub struct Request {
 
 /// Which state a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum RequestKind {
     /// Any state, even an empty one.
     Static,
@@ -114,6 +116,7 @@ impl Request {
     ];
 
     /// Parses a request, but no schema in it. `path` and `query` are still percent-encoded, and `query` has no `?`.
+    /// The time is proportional to the size of the body.
     ///
     /// # Errors
     /// Fails if there is no such endpoint, or a parameter or the body is malformed.
@@ -182,6 +185,21 @@ impl Request {
         );
 
         has_schema || !self.query.format.is_empty()
+    }
+
+    /// Whether executing the request on `state` is so little work that a thread which serves connections can do it.
+    /// Otherwise even a read by id may ask [`Access`](crate::Access) about every subject.
+    pub fn is_quick(&self, state: &State) -> bool {
+        if self.may_parse_schemas() {
+            return false;
+        }
+
+        match (self.kind(), &self.action) {
+            (RequestKind::ById, Action::Schema(key, _)) => {
+                is_quick_to_read(state, *key, &self.query)
+            }
+            (kind, _) => kind == RequestKind::Static,
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use md5::{Digest, Md5};
 use ottla_serdes::SchemaType;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -58,6 +59,9 @@ pub(crate) struct SchemaObject {
     references: Vec<Reference>,
     metadata: Option<Metadata>,
     rule_set: Option<RuleSet>,
+    schema_tags_to_add: Option<Vec<IgnoredAny>>,
+    schema_tags_to_remove: Option<Vec<IgnoredAny>>,
+    propagate_schema_tags: Option<bool>,
 }
 
 impl StoredSchema {
@@ -93,6 +97,13 @@ impl Content {
                 format!("unknown schema type {:?}; use AVRO, JSON or PROTOBUF", self.type_name);
             ApiError::new(code::INVALID_SCHEMA, message)
         })
+    }
+
+    /// Whether both give a payload the same structure, whatever their contracts are.
+    pub(crate) fn has_same_definition(&self, other: &Self) -> bool {
+        self.text == other.text
+            && self.type_name == other.type_name
+            && self.references == other.references
     }
 
     pub(crate) fn guid(&self) -> Guid {
@@ -137,6 +148,13 @@ impl Content {
 }
 
 impl SchemaObject {
+    /// Whether the request asks the registry to change the tags in the schema's text.
+    pub(crate) fn edits_tags(&self) -> bool {
+        let edits = [&self.schema_tags_to_add, &self.schema_tags_to_remove];
+        self.propagate_schema_tags == Some(true)
+            || edits.into_iter().flatten().any(|it| !it.is_empty())
+    }
+
     pub(crate) fn into_content(self) -> Content {
         let type_name = match self.schema_type {
             Some(name) if !name.is_empty() => match SchemaType::from_name(&name) {

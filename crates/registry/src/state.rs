@@ -30,7 +30,7 @@ pub struct State {
     referrals: OrdSet<Referral>,
     configs: OrdMap<Arc<str>, StoredConfig>,
     modes: OrdMap<Arc<str>, Mode>,
-    /// Versions that are not served, because their id names another text.
+    /// Versions that are not served, because their id names another text, type or references.
     conflicts: OrdMap<EntryKey, VersionValue>,
     spellings: Spellings,
     anomalies: Anomalies,
@@ -170,11 +170,7 @@ impl State {
     }
 
     pub(crate) fn is_version_of(&self, schema: &StoredSchema, subject: &str) -> bool {
-        let Some((subject, _)) = self.subjects.get_key_value(subject) else { return false };
-        let start = Use { id: schema.id, subject: subject.clone(), version: 0 };
-
-        let found = self.contexts.get(&*schema.context).and_then(|it| it.uses.get_next(&start));
-        found.is_some_and(|it| it.id == schema.id && it.subject == *subject)
+        self.last_use(schema, subject).is_some()
     }
 
     /// The versions that have this schema, soft-deleted ones included, ordered by subject.
@@ -187,6 +183,15 @@ impl State {
 
         let uses = context.into_iter().flat_map(move |it| it.uses.range(Use::first(id)..));
         uses.take_while(move |it| it.id == id)
+    }
+
+    /// The highest version of `subject` that has this schema, even if it is soft-deleted.
+    pub(crate) fn last_use(&self, schema: &StoredSchema, subject: &str) -> Option<&Use> {
+        let (subject, _) = self.subjects.get_key_value(subject)?;
+        let end = Use { id: schema.id, subject: subject.clone(), version: i32::MAX };
+
+        let found = self.contexts.get(&*schema.context)?.uses.get_prev(&end);
+        found.filter(|it| it.id == schema.id && it.subject == *subject)
     }
 
     pub(crate) fn is_live(&self, usage: &Use) -> bool {
@@ -315,6 +320,10 @@ impl State {
 
     pub(crate) fn scopes_with_mode(&self) -> impl Iterator<Item = &str> {
         self.modes.keys().map(|it| &**it)
+    }
+
+    pub(crate) fn scopes_with_config(&self) -> impl Iterator<Item = &str> {
+        self.configs.keys().map(|it| &**it)
     }
 
     /// The subject that `subject` is an alias of.

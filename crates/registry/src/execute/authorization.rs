@@ -6,7 +6,10 @@ use std::sync::Arc;
 use super::Call;
 use crate::error::{ApiError, code, fail};
 use crate::schema::{LATEST, Reference};
-use crate::{Operation, Resource, StoredSchema, names};
+use crate::{Operation, Resource, SchemaId, StoredSchema, names};
+
+/// The contexts and ids of the schemas that a search has seen.
+pub(super) type Visited<'a> = BTreeSet<(&'a str, SchemaId)>;
 
 impl<'a> Call<'a> {
     /// Requires `operation` on the subject and, if it is an alias, on its target. Returns the subject to act on.
@@ -14,8 +17,15 @@ impl<'a> Call<'a> {
         self.require(operation, Resource::Subject(name))?;
 
         let Some(target) = self.state.alias_target(name) else { return Ok(name.to_owned()) };
-        self.require(operation, Resource::Subject(&target))?;
-        Ok(target)
+        if self.access.require(operation, Resource::Subject(&target)) {
+            return Ok(target);
+        }
+
+        // The target's name is part of the config, which the caller may be unable to read.
+        let message = format!(
+            "subject {name:?} is an alias, and the request needs the permission {operation:?} on its target"
+        );
+        fail(code::DENIED, message)
     }
 
     /// Deserializers fetch references by subject and version, so whoever may read a schema may read those too.
@@ -24,8 +34,8 @@ impl<'a> Call<'a> {
             && !self.can_describe(name)
             && self.state.alias_target(name).is_none()
             && self.state.version(name, number, true).is_some()
-            && let Some(referrer) =
-                self.granting_subject(self.state.referrers(name, number).collect())
+            && let Some(referrer) = self
+                .granting_subject(self.state.referrers(name, number).collect(), &mut Visited::new())
         {
             self.require(Operation::Describe, Resource::Subject(&referrer))?;
             return Ok(name.to_owned());
@@ -46,14 +56,14 @@ impl<'a> Call<'a> {
     }
 
     /// A subject that the caller may describe, and that has one of `schemas` or references it, even indirectly.
+    /// Searches that find none can share `visited`, so that together they take linear time.
     pub(super) fn granting_subject(
         &self,
         mut schemas: Vec<&'a Arc<StoredSchema>>,
+        visited: &mut Visited<'a>,
     ) -> Option<Arc<str>> {
-        let mut visited = BTreeSet::new();
-
         while let Some(schema) = schemas.pop() {
-            if !visited.insert((&schema.context, schema.id)) {
+            if !visited.insert((&*schema.context, schema.id)) {
                 continue;
             }
 

@@ -4,20 +4,33 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
 
+use super::authorization::Visited;
 use super::response::write_schema;
 use super::{Call, Outcome};
 use crate::error::{ApiError, code};
-use crate::request::SchemaView;
+use crate::request::{Query, SchemaView};
 use crate::state::Use;
-use crate::{Guid, Operation, Resource, SchemaId, SchemaKey, StoredSchema, names};
+use crate::{Guid, Operation, Resource, SchemaId, SchemaKey, State, StoredSchema, names};
+
+/// The largest schema, and the most versions that share it, for a quick read.
+const QUICK_BYTES_MAX: usize = 64 << 10;
+const QUICK_USES_MAX: usize = 32;
+
+/// A schema that the caller may read.
+struct Readable<'a> {
+    schema: &'a Arc<StoredSchema>,
+    /// The subject that permits it, which has or references the schema.
+    subject: Arc<str>,
+}
 
 impl<'a> Call<'a> {
     pub(super) fn get_schema(&self, key: SchemaKey, view: SchemaView) -> Result<Outcome, ApiError> {
-        let schema = self.find_readable(key)?;
+        let readable = self.find_readable(key)?;
+        let schema = readable.schema;
         let uses = self.state.uses(schema).filter(|it| self.is_listed(it));
 
         let outcome = match view {
-            SchemaView::Object => self.schema_outcome(schema),
+            SchemaView::Object => self.schema_outcome(key, &readable),
             SchemaView::Text => Ok(Outcome::text(self.formatted_text(schema)?)),
             SchemaView::Subjects => {
                 let mut subjects: Vec<&str> = uses.map(|it| &*it.subject).collect();
@@ -36,7 +49,7 @@ impl<'a> Call<'a> {
         let mut ids = self
             .state
             .schemas_with_guid(guid)
-            .filter(|schema| self.granting_subject(vec![schema]).is_some())
+            .filter(|schema| self.state.uses(schema).any(|it| self.can_describe(&it.subject)))
             .map(|it| json!({"context": names::context_name(&it.context), "id": it.id.0}));
         self.list(&mut ids)
     }
@@ -46,8 +59,21 @@ impl<'a> Call<'a> {
         (self.query.deleted || self.state.is_live(usage)) && self.can_describe(&usage.subject)
     }
 
-    fn schema_outcome(&self, schema: &Arc<StoredSchema>) -> Result<Outcome, ApiError> {
+    fn schema_outcome(&self, key: SchemaKey, readable: &Readable<'_>) -> Result<Outcome, ApiError> {
+        let schema = readable.schema;
         let mut object = Map::new();
+
+        // Java clients resolve unqualified references in the context of this subject. Python clients cache a response
+        // that has a subject as one of its versions, and then need the id.
+        if matches!(key, SchemaKey::Id(_))
+            && !schema.context.is_empty()
+            && let Some(usage) = self.state.last_use(schema, &readable.subject)
+        {
+            object.insert("subject".to_owned(), json!(*usage.subject));
+            object.insert("version".to_owned(), json!(usage.version));
+            object.insert("id".to_owned(), json!(schema.id.0));
+        }
+
         write_schema(schema, &mut object);
         self.apply_formats(schema, &mut object)?;
 
@@ -58,26 +84,26 @@ impl<'a> Call<'a> {
         Ok(Outcome::json(&Value::Object(object)))
     }
 
-    fn find_readable(&self, key: SchemaKey) -> Result<&'a Arc<StoredSchema>, ApiError> {
-        let hint = self.query.subject.as_str();
-        let hint = self.state.alias_target(hint).unwrap_or_else(|| hint.to_owned());
-
+    fn find_readable(&self, key: SchemaKey) -> Result<Readable<'a>, ApiError> {
+        let hint = resolve_hint(self.state, self.query);
         let candidates: Vec<&Arc<StoredSchema>> = match key {
-            SchemaKey::Id(id) => self.find_by_id(id, &hint).into_iter().collect(),
+            SchemaKey::Id(id) => find_by_id(self.state, id, &hint).into_iter().collect(),
             SchemaKey::Guid(guid) => self.state.schemas_with_guid(guid).collect(),
         };
 
+        let mut visited = Visited::new();
         for &schema in &candidates {
-            // The hint saves a search among all subjects that share a common schema.
+            // The hint is the subject to respond with, and saves a search among all that share a common schema.
+            let hint = names::qualify(&schema.context, &hint);
             let subject = if self.state.is_version_of(schema, &hint) && self.can_describe(&hint) {
                 Some(hint.as_str().into())
             } else {
-                self.granting_subject(vec![schema])
+                self.granting_subject(vec![schema], &mut visited)
             };
 
             if let Some(subject) = subject {
                 self.require(Operation::Describe, Resource::Subject(&subject))?;
-                return Ok(schema);
+                return Ok(Readable { schema, subject });
             }
         }
 
@@ -86,23 +112,6 @@ impl<'a> Call<'a> {
             self.access.require(Operation::Describe, Resource::Subject(&usage.subject));
         }
         Err(self.unreadable(key))
-    }
-
-    /// An unqualified `hint` selects the first context in which it is a subject with this id.
-    fn find_by_id(&self, id: SchemaId, hint: &str) -> Option<&'a Arc<StoredSchema>> {
-        let context = names::context_of(hint);
-        let own = self.state.schema(context, id);
-
-        let is_unqualified = context.is_empty() && !hint.is_empty();
-        if !is_unqualified || own.is_some_and(|it| self.state.is_version_of(it, hint)) {
-            return own;
-        }
-
-        let elsewhere = self.state.named_contexts().find_map(|context| {
-            let schema = self.state.schema(context, id)?;
-            self.state.is_version_of(schema, &format!("{context}{hint}")).then_some(schema)
-        });
-        elsewhere.or(own)
     }
 
     /// Whether the id was found outside the unqualified subject that the request names, although there are several
@@ -134,4 +143,40 @@ impl<'a> Call<'a> {
             ApiError::new(code::DENIED, message)
         }
     }
+}
+
+/// Whether reading a schema copies little text, and asks about few subjects whatever the caller may describe.
+pub(crate) fn is_quick_to_read(state: &State, key: SchemaKey, query: &Query) -> bool {
+    let schema = match key {
+        SchemaKey::Id(id) => find_by_id(state, id, &resolve_hint(state, query)),
+        SchemaKey::Guid(guid) if state.schemas_with_guid(guid).nth(1).is_some() => return false,
+        SchemaKey::Guid(_) => state.find(key),
+    };
+    let Some(schema) = schema else { return true };
+
+    schema.bytes <= QUICK_BYTES_MAX
+        && state.uses(schema).nth(QUICK_USES_MAX).is_none()
+        && state.uses(schema).all(|it| state.referrers(&it.subject, it.version).next().is_none())
+}
+
+/// The subject or context in which the request looks for an id.
+fn resolve_hint(state: &State, query: &Query) -> String {
+    state.alias_target(&query.subject).unwrap_or_else(|| query.subject.clone())
+}
+
+/// An unqualified `hint` selects the first context in which it is a subject with this id.
+fn find_by_id<'a>(state: &'a State, id: SchemaId, hint: &str) -> Option<&'a Arc<StoredSchema>> {
+    let context = names::context_of(hint);
+    let own = state.schema(context, id);
+
+    let is_unqualified = context.is_empty() && !hint.is_empty();
+    if !is_unqualified || own.is_some_and(|it| state.is_version_of(it, hint)) {
+        return own;
+    }
+
+    let elsewhere = state.named_contexts().find_map(|context| {
+        let schema = state.schema(context, id)?;
+        state.is_version_of(schema, &format!("{context}{hint}")).then_some(schema)
+    });
+    elsewhere.or(own)
 }

@@ -97,7 +97,7 @@ impl Call<'_> {
         let what = names::describe(context);
         if self.state.subjects_with_prefix(context).next().is_some() {
             let message = format!("{what} is not empty; delete its subjects permanently first");
-            return fail(code::NOT_PERMITTED, message);
+            return fail(code::CONTEXT_NOT_EMPTY, message);
         }
 
         let mut batch = Batch::new(self.state, context);

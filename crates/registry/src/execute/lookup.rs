@@ -139,13 +139,7 @@ impl<'a> Call<'a> {
 }
 
 pub(super) fn find_exact<'a>(draft: &Draft<'_>, candidates: &[&'a Version]) -> Option<&'a Version> {
-    candidates.iter().copied().find(|version| {
-        let stored = &version.schema.content;
-
-        stored.text == draft.content.text
-            && stored.type_name == draft.content.type_name
-            && stored.references == draft.content.references
-    })
+    candidates.iter().copied().find(|it| it.schema.content.has_same_definition(&draft.content))
 }
 
 /// Whether a version differs from the draft only in spelling.

@@ -1,5 +1,7 @@
 //! Reads subjects, versions and contexts.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 
 use super::response::{json_array, version_object};
@@ -25,9 +27,17 @@ impl<'a> Call<'a> {
     pub(super) fn list_schemas(&self) -> Result<Outcome, ApiError> {
         let query = self.query;
         let prefix = query.subject_prefix.as_deref().unwrap_or(DEFAULT_CONTEXT);
-        let subjects = self.state.subjects_with_prefix(prefix).filter(|it| self.can_describe(it));
+        if query.needs_association() {
+            return Ok(Outcome::json(&json!([])));
+        }
 
-        let versions = subjects.flat_map(|subject| {
+        // An alias with the prefix also brings in a target without it.
+        let aliases = if query.aliases { self.aliases_by_target(prefix) } else { BTreeMap::new() };
+        let targets =
+            aliases.keys().map(String::as_str).filter(|it| !names::has_prefix(it, prefix));
+        let subjects = self.state.subjects_with_prefix(prefix).map(|it| &**it).chain(targets);
+
+        let versions = subjects.filter(|it| self.can_describe(it)).flat_map(|subject| {
             let latest = self.state.version(subject, LATEST, query.deleted).map(|it| it.number);
             let versions = self.state.versions(subject, query.deleted);
 
@@ -43,7 +53,25 @@ impl<'a> Call<'a> {
         // Skipping comes first, because an object copies its schema's text.
         let limit = query.limit.unwrap_or(usize::MAX).min(LISTED_SCHEMAS_MAX);
         let page = matching.skip(query.offset).take(limit);
-        json_array(&mut page.map(|(subject, it)| Value::Object(version_object(subject, it))))
+        json_array(&mut page.map(|(subject, version)| {
+            let mut object = version_object(subject, version);
+            object.extend(aliases.get(subject).map(|it| ("aliases".to_owned(), json!(it))));
+            Value::Object(object)
+        }))
+    }
+
+    /// The aliases with this prefix that the caller may describe.
+    fn aliases_by_target(&self, prefix: &str) -> BTreeMap<String, Vec<&'a str>> {
+        let mut aliases: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+
+        for name in self.state.scopes_with_config().filter(|it| names::has_prefix(it, prefix)) {
+            if let Some(target) = self.state.alias_target(name)
+                && self.can_describe(name)
+            {
+                aliases.entry(target).or_default().push(name);
+            }
+        }
+        aliases
     }
 
     pub(super) fn list_contexts(&self) -> Result<Outcome, ApiError> {
@@ -52,8 +80,9 @@ impl<'a> Call<'a> {
             sees_all || self.state.subjects_with_prefix(context).any(|it| self.can_describe(it))
         });
 
-        let contexts = [DEFAULT_CONTEXT].into_iter().chain(visible);
-        self.list(&mut contexts.map(|it| json!(names::context_name(it))))
+        let contexts = [DEFAULT_CONTEXT].into_iter().chain(visible).map(names::context_name);
+        let matching = contexts.filter(|it| it.starts_with(&self.query.context_prefix));
+        self.list(&mut matching.map(Value::from))
     }
 
     pub(super) fn list_versions(&self, subject: &str) -> Result<Outcome, ApiError> {

@@ -100,8 +100,7 @@ impl<'a> Call<'a> {
         }
         contract.validate()?;
 
-        let versions = self.state.versions(subject, false).rev().collect();
-        let verdict = self.compare(&draft, schema, versions)?;
+        let verdict = self.compare(&draft, schema, self.versions_to_compare(subject)?)?;
         if !verdict.problems.is_empty() {
             // Some clients match the start of this message.
             let message = format!(
@@ -115,6 +114,16 @@ impl<'a> Call<'a> {
         let id = self.assign_id(names::context_of(subject), &draft.content)?;
         let outcome = self.store(subject, number, id, draft.content)?;
         Ok(Outcome { warnings: verdict.warnings, ..outcome })
+    }
+
+    /// `force` has the effect of the level NONE, and so needs the permission to set that.
+    fn versions_to_compare(&self, subject: &str) -> Result<Vec<&'a Version>, ApiError> {
+        if self.query.force {
+            self.require(Operation::AlterConfigs, Resource::Subject(subject))?;
+            return Ok(Vec::new());
+        }
+
+        Ok(self.state.versions(subject, false).rev().collect())
     }
 
     fn ensure_accepts_new_id(
@@ -261,7 +270,8 @@ impl<'a> Call<'a> {
             }
         }
 
-        let audit = format!("registered version {number} of subject {subject:?} with id {id}");
+        let how = if self.query.force { " and force=true" } else { "" };
+        let audit = format!("registered version {number} of subject {subject:?} with id {id}{how}");
         batch.finish(&self.registration_body(&schema, number)?, audit)
     }
 

@@ -33,6 +33,13 @@ impl Submission {
             return fail(code::INVALID_VERSION, "the version must be positive, or -1");
         }
 
+        // Rules encrypt fields by their tags, so the schema must not be stored without them.
+        if object.edits_tags() {
+            let message = "schemaTagsToAdd, schemaTagsToRemove and propagateSchemaTags are not supported; \
+                           write the tags in the schema or in its metadata";
+            return fail(code::INVALID_SCHEMA, message);
+        }
+
         let content = object.into_content();
         check_limits(&content)?;
         content.contract.validate()?;

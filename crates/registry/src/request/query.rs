@@ -14,12 +14,14 @@ pub(crate) struct Query {
     pub(crate) subject: String,
     /// Qualified; see [`State::subjects_with_prefix`](crate::State::subjects_with_prefix).
     pub(crate) subject_prefix: Option<String>,
+    pub(crate) context_prefix: String,
     pub(crate) format: String,
     pub(crate) rule_type: String,
     pub(crate) keys: Vec<String>,
     pub(crate) values: Vec<String>,
     pub(crate) offset: usize,
     pub(crate) limit: Option<usize>,
+    pub(crate) aliases: bool,
     pub(crate) default_to_global: bool,
     pub(crate) deleted: bool,
     pub(crate) deleted_as_negative: bool,
@@ -32,6 +34,8 @@ pub(crate) struct Query {
     pub(crate) qualifies_references: bool,
     pub(crate) recursive: bool,
     pub(crate) verbose: bool,
+    filters_by_association: bool,
+    includes_unassociated: bool,
 }
 
 impl Query {
@@ -55,19 +59,32 @@ impl Query {
         Ok(query)
     }
 
+    /// Whether the filters select only subjects with an association, of which there are none.
+    pub(crate) fn needs_association(&self) -> bool {
+        self.filters_by_association && !self.includes_unassociated
+    }
+
     fn set(&mut self, name: &str, value: String) -> Result<(), ApiError> {
         let is_true = value.eq_ignore_ascii_case("true");
 
         match name {
             "subject" => self.subject = value,
             "subjectPrefix" => self.subject_prefix = Some(value),
+            "contextPrefix" => self.context_prefix = value,
+            "findTags" if !value.is_empty() => return Err(unsupported(name)),
+            "format" if value.eq_ignore_ascii_case("logical") => {
+                return Err(unsupported("format=logical"));
+            }
             "format" => self.format = value,
             "referenceFormat" => self.qualifies_references = value == "qualified",
             "ruleType" => self.rule_type = value,
+            "lifecycle" if value == "NONE" => self.includes_unassociated = true,
+            "lifecycle" | "associationType" | "resourceType" => self.filters_by_association = true,
             "key" => self.keys.push(value),
             "value" => self.values.push(value),
             "offset" => self.offset = parse_count(name, &value)?.unwrap_or(0),
             "limit" => self.limit = parse_count(name, &value)?.filter(|&limit| limit > 0),
+            "aliases" => self.aliases = is_true,
             "defaultToGlobal" => self.default_to_global = is_true,
             "deleted" => self.deleted = is_true,
             "deletedAsNegative" => self.deleted_as_negative = is_true,
@@ -83,6 +100,10 @@ impl Query {
         }
         Ok(())
     }
+}
+
+fn unsupported(parameter: &str) -> ApiError {
+    ApiError::new(code::BAD_REQUEST, format!("the parameter {parameter} is not supported; omit it"))
 }
 
 /// `None` for a negative number, which clients send for "no limit".

@@ -52,7 +52,7 @@ impl State {
         obstacles
     }
 
-    /// What Karapace or Redpanda would misread in this topic. Takes time linear in the state's size.
+    /// What another registry would misread in this topic. Takes time linear in the state's size.
     pub fn handback_warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
 
@@ -67,6 +67,14 @@ impl State {
         warnings.extend(self.report_schemas(
             "JSON schemas with references, which Karapace and Redpanda do not resolve",
             &|it| it.schema_type() == Some(SchemaType::Json) && !it.content.references.is_empty(),
+        ));
+        warnings.extend(self.report_schemas(
+            "Protobuf schemas with an edition, which Confluent cannot parse",
+            &|it| it.schema_type() == Some(SchemaType::Protobuf) && declares_edition(it.text()),
+        ));
+        warnings.extend(self.report_schemas(
+            "references from a named context to the default one, which Confluent cannot resolve",
+            &references_default_context,
         ));
 
         warnings.extend(self.setting_warnings());
@@ -185,4 +193,27 @@ impl Anomalies {
         }
         obstacles
     }
+}
+
+/// The edition is the first statement of a Protobuf file. Only an imported text can have comments before it.
+fn declares_edition(mut text: &str) -> bool {
+    loop {
+        text = text.trim_start();
+
+        let comment = if let Some(rest) = text.strip_prefix("//") {
+            rest.split_once('\n')
+        } else if let Some(rest) = text.strip_prefix("/*") {
+            rest.split_once("*/")
+        } else {
+            return text.starts_with("edition");
+        };
+        text = comment.map_or("", |(_, rest)| rest);
+    }
+}
+
+fn references_default_context(schema: &StoredSchema) -> bool {
+    !schema.context.is_empty()
+        && schema.content.references.iter().any(|reference| {
+            names::context_of(&names::qualify(&schema.context, &reference.subject)).is_empty()
+        })
 }

@@ -71,7 +71,7 @@ impl State {
 
         let context = self.context_mut(names::context_of(&subject));
         let existing = context.schemas.get(&value.id).cloned();
-        if existing.as_ref().is_some_and(|it| it.content.text != value.content.text) {
+        if existing.as_ref().is_some_and(|it| !it.content.has_same_definition(&value.content)) {
             context.conflicting_uses.insert(usage);
             self.conflicts
                 .insert(EntryKey { scope: subject, kind: EntryKind::Version(number) }, value);

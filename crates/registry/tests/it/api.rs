@@ -198,6 +198,7 @@ fn contexts_have_their_own_ids_and_references() {
         POST /subjects/:.c:r/versions $EMPTY => {"id":1}
         POST /contexts/c/subjects/o/versions {"schema":$OUTER,"references":[{"name":"R","subject":"r","version":1}]} => {"id":2}
         GET /contexts => [".",".c"]
+        GET /contexts?contextPrefix=.c => [".c"]
         GET /subjects => ["s",":.c:o",":.c:r"]
         GET /subjects?subjectPrefix= => ["s"]
         GET /contexts/.c/subjects => [":.c:o",":.c:r"]
@@ -211,7 +212,7 @@ fn contexts_have_their_own_ids_and_references() {
         GET /contexts/.c/schemas/ids/2?referenceFormat=qualified => {"references":[{"subject":":.c:r"}]}
         GET /subjects/r/versions/1 => {"subject":":.c:r"}
         DELETE /subjects/r => error 40401
-        DELETE /contexts/.c => error 42205
+        DELETE /contexts/.c => error 42211
         DELETE /subjects/:.c:o => ok
         DELETE /subjects/:.c:o?permanent=true => ok
         DELETE /subjects/:.c:r => ok
@@ -319,4 +320,58 @@ fn classifies_requests_and_errors() {
     assert_eq!(ApiError::new(405, "").status(), 405);
     assert_eq!(ApiError::new(40403, "").status(), 404);
     assert_eq!(ApiError::new(50001, "a\"").body(), r#"{"error_code":50001,"message":"a\""}"#);
+}
+
+#[test]
+fn schema_by_id_names_the_subject_whose_context_has_its_references() {
+    let mut registry = run(r#"
+        POST /subjects/r/versions $INT => ok
+        POST /subjects/:.c:r/versions $EMPTY => ok
+        POST /subjects/:.c:o/versions {"schema":$OUTER,"references":[{"name":"R","subject":"r","version":1}]} => {"id":2}
+        POST /subjects/:.c:p/versions {"schema":$OUTER,"references":[{"name":"R","subject":"r","version":1}]} => {"id":2}
+        GET /schemas/ids/2?subject=:.c:p => {"subject":":.c:p","version":1,"id":2}
+        GET /schemas/ids/2?subject=p => {"subject":":.c:p","version":1}
+        GET /contexts/.c/schemas/ids/2 => {"subject":":.c:o","version":1}
+        GET /schemas/ids/1?subject=r => {"subject":null,"version":null}
+    "#);
+
+    let guid = registry.get("/contexts/c/schemas/ids/2")["guid"].as_str().unwrap().to_owned();
+    registry.run(&format!(r#"GET /schemas/guids/{guid}?subject=o => {{"subject":null}}"#));
+}
+
+#[test]
+fn lists_schemas_with_their_aliases() {
+    run(r#"
+        POST /subjects/s/versions $INT => ok
+        POST /subjects/t/versions $INT => ok
+        POST /subjects/:.c:x/versions $INT => ok
+        PUT /config/a {"alias":"s"} => ok
+        PUT /config/b {"alias":"s"} => ok
+        PUT /config/dangling {"alias":"unknown"} => ok
+        PUT /config/:.c:a {"alias":"x"} => ok
+        GET /schemas => [{"aliases":null},{"aliases":null}]
+        GET /schemas?aliases=true => [{"subject":"s","aliases":["a","b"]},{"subject":"t","aliases":null}]
+        GET /schemas?aliases=true&subjectPrefix=a => [{"subject":"s","aliases":["a"]}]
+        GET /schemas?aliases=true&subjectPrefix=:*:a => [{"subject":":.c:x","aliases":[":.c:a"]},{"subject":"s"}]
+        GET /schemas?subjectPrefix=a => []
+    "#);
+}
+
+#[test]
+fn honors_or_rejects_every_option() {
+    run(r#"
+        POST /subjects/s/versions {"schema":$INT,"schemaTagsToAdd":[],"schemaTagsToRemove":null,"propagateSchemaTags":false} => ok
+        POST /subjects/s/versions {"schema":$INT,"schemaTagsToAdd":[{}]} => error 42201 not supported
+        POST /subjects/s/versions {"schema":$INT,"schemaTagsToRemove":[{}]} => error 42201 not supported
+        POST /subjects/s/versions {"schema":$INT,"propagateSchemaTags":true} => error 42201 not supported
+        GET /schemas/ids/1?findTags=PII => error 400 findTags
+        GET /subjects/s/versions/1?format=logical => error 400 format=logical
+        GET /schemas?resourceType=topic => []
+        GET /schemas?associationType=value => []
+        GET /schemas?lifecycle=STRONG => []
+        GET /schemas?lifecycle=STRONG&lifecycle=NONE => [{"subject":"s"}]
+        POST /subjects/s/versions?force=false $TEXT => error 40901
+        POST /subjects/s/versions?force=true $BAD => error 42201
+        POST /subjects/s/versions?force=true $TEXT => {"version":2}
+    "#);
 }

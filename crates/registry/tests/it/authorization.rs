@@ -64,6 +64,7 @@ fn each_request_needs_exactly_its_permissions() {
         ("POST /subjects/s $INT", &["Describe s"]),
         ("POST /compatibility/subjects/s/versions $INT", &["Describe s"]),
         ("POST /subjects/s/versions $LONG", &["Write s"]),
+        ("POST /subjects/s/versions?force=true $TEXT", &["Write s", "AlterConfigs s"]),
         ("POST /subjects/a/versions $LONG", &["Write a", "Write s"]),
         (
             r#"POST /subjects/n/versions {"schema":$OUTER,"references":[{"name":"R","subject":"r","version":1}]}"#,
@@ -135,6 +136,7 @@ fn lists_are_filtered() {
         GET /subjects => ["r","s"]
         GET /subjects?offset=1 => ["s"]
         GET /schemas?subjectPrefix=:*: => [{"subject":"r"},{"subject":"s"}]
+        GET /schemas?aliases=true => [{"subject":"r"},{"subject":"s","aliases":null}]
         GET /contexts => ["."]
         GET /schemas/ids/4/subjects => ["s"]
         GET /schemas/ids/4/versions => [{"subject":"s"}]
@@ -172,4 +174,36 @@ fn entering_import_mode_needs_permission_for_what_it_deletes() {
 
     let grants = Grants::new(&["AlterConfigs cluster"]);
     registry.run_as(&grants, r#"PUT /mode {"mode":"IMPORT"} => error 40301 Delete"#);
+}
+
+#[test]
+fn alias_does_not_reveal_its_target() {
+    let mut registry = populated();
+    let grants = Grants::new(&["Describe a"]);
+
+    let error = registry.send_as(&grants, "GET", "/subjects/a/versions", "").unwrap_err();
+    assert!(error.code() == 40301 && !error.to_string().contains(r#""s""#), "{error}");
+    registry.run_as(&grants, "GET /schemas?aliases=true => []");
+}
+
+#[test]
+fn read_from_another_context_is_audited() {
+    let grants = Grants::new(&["Describe x", "Describe :.c:x"]);
+
+    populated().run_as(&grants, r#"GET /subjects/x/versions/1 => {"subject":":.c:x"}"#);
+    assert_eq!(*grants.audited.borrow(), grants.permissions);
+}
+
+#[test]
+fn schema_by_id_names_only_a_subject_that_the_caller_may_describe() {
+    let mut registry = run(r#"
+        POST /subjects/:.c:a/versions $EMPTY => {"id":1}
+        POST /subjects/:.c:b/versions $EMPTY => {"id":1}
+        POST /subjects/:.c:o/versions {"schema":$OUTER,"references":[{"name":"R","subject":"a","version":1}]} => ok
+    "#);
+
+    for (permission, subject) in [("Describe :.c:b", r#"":.c:b""#), ("Describe :.c:o", "null")] {
+        let line = format!(r#"GET /schemas/ids/1?subject=:.c:a => {{"subject":{subject}}}"#);
+        registry.run_as(&Grants::new(&[permission]), &line);
+    }
 }

@@ -168,6 +168,7 @@ fn reports_obstacles_until_a_tombstone_removes_them() {
 fn warns_about_features_that_other_registries_lack() {
     let plain = r#"
         POST /subjects/s/versions $INT => ok
+        POST /subjects/p/versions {"schemaType":"PROTOBUF","schema":$PROTO} => ok
         PUT /config/s {"compatibility":"FULL"} => ok
     "#;
     assert_eq!(run(plain).state.handback_warnings(), [""; 0]);
@@ -175,6 +176,14 @@ fn warns_about_features_that_other_registries_lack() {
     for (script, warning) in [
         ("POST /subjects/:.c:s/versions $INT => ok", "named contexts"),
         (r#"POST /subjects/s/versions {"schema":$INT,"ruleSet":{}} => ok"#, "rule sets"),
+        (
+            r#"POST /subjects/s/versions {"schemaType":"PROTOBUF","schema":"edition = \"2023\"; message A {}"} => ok"#,
+            "edition",
+        ),
+        (
+            r#"RECORD {"keytype":"SCHEMA","subject":"s","version":1} | {"id":1,"schemaType":"PROTOBUF","schema":"// a\n /* b */ edition=\"2023\";"}"#,
+            "edition",
+        ),
         (r#"PUT /config/a {"alias":"s"} => ok"#, "configs other than"),
         (r#"PUT /mode {"mode":"READONLY"} => ok"#, "modes"),
         (
@@ -184,5 +193,34 @@ fn warns_about_features_that_other_registries_lack() {
     ] {
         let warnings = run(script).state.handback_warnings();
         assert!(warnings.len() == 1 && warnings[0].contains(warning), "{warnings:?}");
+    }
+}
+
+#[test]
+fn warns_about_references_into_the_default_context() {
+    let registry = run(r#"
+        POST /subjects/r/versions $EMPTY => ok
+        POST /subjects/:.c:r/versions $EMPTY => ok
+        POST /subjects/:.c:o/versions {"schema":$OUTER,"references":[{"name":"R","subject":"r","version":1}]} => ok
+        POST /subjects/:.c:p/versions {"schema":$OUTER,"references":[{"name":"R","subject":":.:r","version":1}]} => ok
+    "#);
+
+    let warnings = registry.state.handback_warnings().concat();
+    assert!(warnings.contains("cannot resolve: 1, such as id 3"), "{warnings}");
+}
+
+#[test]
+fn same_text_with_another_type_or_references_is_a_conflict() {
+    for difference in
+        [r#""schemaType":"JSON""#, r#""references":[{"name":"R","subject":"r","version":2}]"#]
+    {
+        let registry = run(&format!(
+            r#"
+            RECORD {{"keytype":"SCHEMA","subject":"s","version":1,"magic":1}} | {{"id":1,"schema":$OUTER}}
+            RECORD {{"keytype":"SCHEMA","subject":"t","version":1,"magic":1}} | {{"id":1,"schema":$OUTER,{difference}}}
+            GET /subjects => ["s"]
+        "#
+        ));
+        assert!(registry.state.takeover_obstacles()[0].contains(r#"subject "t" with id 1"#));
     }
 }

@@ -26,7 +26,7 @@ impl Registry {
         url: &str,
         body: &str,
     ) -> Result<Outcome, ApiError> {
-        self.send_as(&AllowAll, method, url, body)
+        self.send_as(&AllowAll::default(), method, url, body)
     }
 
     pub(crate) fn send_as(

@@ -1,16 +1,32 @@
 //! The bounds on sizes, references and work.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use ottla_registry::limits::{
     BODY_BYTES_MAX, CACHED_BYTES_MAX, CONTEXTS_MAX, CONTRACT_BYTES_MAX, NAME_BYTES_MAX,
 };
-use ottla_registry::{Record, SchemaId, SchemaKey};
+use ottla_registry::{Access, Operation, Record, Request, Resource, SchemaId, SchemaKey};
 use ottla_serdes::limits::{IMPORTS_MAX, TEXT_BYTES_MAX};
 use serde_json::{Value, json};
 
 use crate::harness::Registry;
 use crate::script::run;
+
+/// Counts the decisions.
+#[derive(Default)]
+struct DenyAll(Cell<usize>);
+
+impl Access for DenyAll {
+    fn require(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.allows(operation, resource)
+    }
+
+    fn allows(&self, _: Operation, _: Resource<'_>) -> bool {
+        self.0.set(self.0.get() + 1);
+        false
+    }
+}
 
 fn store(registry: &mut Registry, subject: &str, version: usize, value: &Value) {
     let key = json!({"keytype": "SCHEMA", "subject": subject, "version": version, "magic": 1});
@@ -176,4 +192,57 @@ fn lists_at_most_a_thousand_schemas() {
 
     assert_eq!(registry.get("/schemas?limit=5000").as_array().unwrap().len(), 1000);
     assert_eq!(registry.get("/schemas?offset=1000").as_array().unwrap().len(), 5);
+}
+
+#[test]
+fn only_small_reads_by_id_are_quick() {
+    let mut registry = Registry::default();
+    let references = json!([{"name": "n", "subject": "s", "version": 3}]);
+    store(&mut registry, "s", 1, &json!({"id": 1, "schema": "1", "references": references}));
+    store(&mut registry, "s", 2, &json!({"id": 2, "schema": " ".repeat(100_000)}));
+    store(&mut registry, "s", 3, &json!({"id": 3, "schema": "3"}));
+    for index in 0..100 {
+        store(&mut registry, &format!("t{index}"), 1, &json!({"id": 4, "schema": "4"}));
+    }
+
+    for (path, query, expected) in [
+        ("/schemas/types", "", true),
+        ("/schemas/ids/1", "subject=s", true),
+        ("/schemas/ids/9", "", true),
+        ("/schemas/ids/1", "format=resolved", false),
+        ("/schemas/ids/2", "", false),
+        ("/schemas/ids/3", "", false),
+        ("/schemas/ids/4/schema", "", false),
+        ("/subjects", "", false),
+    ] {
+        let request = Request::parse("GET", path, query, b"").unwrap();
+        assert_eq!(request.is_quick(&registry.state), expected, "{path}?{query}");
+    }
+}
+
+#[test]
+fn guid_in_many_contexts_searches_its_referrers_once() {
+    let mut registry = Registry::default();
+    let mut references = Vec::new();
+    for index in 0..50 {
+        let subject = format!(":.c{index}:s");
+        store(&mut registry, &subject, 1, &json!({"id": 1, "schema": "1"}));
+        references.push(json!({"name": subject, "subject": subject, "version": 1}));
+    }
+    for version in 1..=50 {
+        store(
+            &mut registry,
+            "s",
+            version,
+            &json!({"id": 1, "schema": "2", "references": references}),
+        );
+    }
+
+    let guid = registry.get("/contexts/c0/schemas/ids/1")["guid"].as_str().unwrap().to_owned();
+    let path = format!("/schemas/guids/{guid}");
+    assert!(!Request::parse("GET", &path, "", b"").unwrap().is_quick(&registry.state));
+
+    let access = DenyAll::default();
+    registry.run_as(&access, &format!("GET {path} => error 40301"));
+    assert!(access.0.get() < 110, "{} decisions", access.0.get());
 }

@@ -51,7 +51,7 @@ pub(crate) fn run(script: &str) -> Registry {
 impl Registry {
     #[track_caller]
     pub(crate) fn run(&mut self, script: &str) {
-        self.run_as(&AllowAll, script);
+        self.run_as(&AllowAll::default(), script);
     }
 
     #[track_caller]
