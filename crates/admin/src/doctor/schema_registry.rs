@@ -55,7 +55,9 @@ pub(super) async fn check(
 
     if let Some(registry) = configured {
         check_configured(registry, report).await;
-    } else if let Some(error) = discovery_error.filter(|_| has_own || topic.is_some()) {
+    } else if let Some(error) = discovery_error
+        && (has_own || topic.is_some())
+    {
         add_gap(&error.into(), CLUSTER_PERMISSION, report);
     }
 
@@ -138,7 +140,8 @@ fn report_status(status: &RegistryStatus, report: &mut Report) {
         );
     } else {
         let detail = format!("{url} is read-only, because Ottla does not manage {SCHEMAS_TOPIC}");
-        let advice = "That is right while another registry writes the topic. To replace it, run `ottla schema take-over`.";
+        let advice = "This is expected while another registry writes the topic. To replace that one, run \
+            `ottla schema take-over`.";
         report.add_with_advice(CHECK, Verdict::Warning, detail, advice);
     }
 
@@ -176,7 +179,10 @@ async fn check_validation(
         Ok(topics) => report.add_with_advice(
             CHECK,
             Verdict::Warning,
-            format!("{SCHEMAS_TOPIC} does not exist, but these topics validate schemas: {}", abbreviate_list(&topics)),
+            format!(
+                "{SCHEMAS_TOPIC} does not exist, but these topics validate schemas: {}",
+                abbreviate_list(&topics)
+            ),
             "No record passes validation. Set ottla.schema.registry.listener, and run `ottla schema register` or \
              `ottla schema import`.",
         ),

@@ -56,7 +56,7 @@ async fn find_previous_version(
 }
 
 /// Compares the text of a version, by default the latest, with that of the file `name`. Comments, whitespace and the
-/// order of Avro's keys are ignored, because a registry does not store them.
+/// order of JSON keys are ignored, because a registry may not store them.
 ///
 /// # Errors
 /// Fails if the subject or the version does not exist.

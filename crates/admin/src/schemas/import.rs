@@ -247,7 +247,7 @@ impl ImportReport {
     }
 }
 
-/// Warns about each context whose highest ids are hard-deleted. Records may still have them, but the API cannot copy them.
+/// Warns about each context whose highest ids are hard-deleted. Records may have them, but the API cannot copy them.
 async fn find_forgotten_ids(
     source: &RegistryClient,
     snapshot: &Snapshot,

@@ -4,8 +4,8 @@ use serde_json::Value;
 
 use super::Definition;
 
-/// The keys that come first in an Avro object, in this order.
-const AVRO_KEYS: [&str; 4] = ["name", "namespace", "type", "doc"];
+/// The keys that come first in an object, in this order. The others are sorted.
+const LEADING_KEYS: [&str; 4] = ["name", "namespace", "type", "doc"];
 /// Limits the indentation of an unbalanced or deeply nested text.
 const DEPTH_MAX: usize = 16;
 
@@ -14,11 +14,10 @@ pub(super) fn respell(definition: &Definition) -> Definition {
     let text = &definition.schema;
     let schema = match (definition.schema_type.as_str(), serde_json::from_str(text)) {
         ("PROTOBUF", _) => lay_out_protobuf(text),
-        ("AVRO", Ok(mut value)) => {
-            order_avro_keys(&mut value);
+        (_, Ok(mut value)) => {
+            order_keys(&mut value);
             value.to_string()
         }
-        (_, Ok(value)) => value.to_string(),
         (_, Err(_)) => text.clone(),
     };
 
@@ -26,16 +25,16 @@ pub(super) fn respell(definition: &Definition) -> Definition {
 }
 
 /// The JSON parser has limited the depth.
-fn order_avro_keys(value: &mut Value) {
+fn order_keys(value: &mut Value) {
     match value {
-        Value::Array(items) => items.iter_mut().for_each(order_avro_keys),
+        Value::Array(items) => items.iter_mut().for_each(order_keys),
         Value::Object(fields) => {
-            let rank = |key: &str| AVRO_KEYS.iter().take_while(|it| **it != key).count();
+            let rank = |key: &str| LEADING_KEYS.iter().take_while(|it| **it != key).count();
             let mut entries = Vec::from_iter(std::mem::take(fields));
             entries.sort_by(|(one, _), (other, _)| (rank(one), one).cmp(&(rank(other), other)));
 
             fields.extend(entries);
-            fields.values_mut().for_each(order_avro_keys);
+            fields.values_mut().for_each(order_keys);
         }
         _ => {}
     }
@@ -95,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn comments_whitespace_and_the_order_of_avro_keys_are_removed() {
+    fn comments_whitespace_and_the_order_of_keys_are_removed() {
         for (schema_type, text, expected) in [
             (
                 "PROTOBUF",
@@ -108,7 +107,7 @@ mod tests {
                 r#"{"fields": [{"type": "int", "name": "\u0061"}], "type": "record", "name": "A"}"#,
                 r#"{"name":"A","type":"record","fields":[{"name":"a","type":"int"}]}"#,
             ),
-            ("JSON", r#"{"type": "object", "name": 1}"#, r#"{"type":"object","name":1}"#),
+            ("JSON", r#"{"b": 1, "a": 2, "type": "object"}"#, r#"{"type":"object","a":2,"b":1}"#),
             ("AVRO", "{ ", "{ "),
         ] {
             let definition = Definition::new(schema_type, text.to_owned(), Vec::new());

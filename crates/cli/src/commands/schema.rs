@@ -55,13 +55,14 @@ enum SchemaCommand {
     /// List a subject's versions, including the soft-deleted ones
     Versions {
         /// Subject, such as orders-value
+        #[arg(value_parser = parse_subject)]
         subject: String,
     },
     /// Show the difference between two versions, or between a version and a file
     ///
     /// `ottla schema diff orders-value` shows the latest change, `ottla schema diff orders-value 1 3` that from version
     /// 1 to 3, and `ottla schema diff orders-value --file order.avsc` what registering the file would change. With
-    /// --file, comments, whitespace and the order of Avro's keys are ignored.
+    /// --file, comments, whitespace and the order of JSON keys are ignored.
     Diff(DiffArgs),
     /// Register a schema as a subject's next version, unless the subject has it already
     ///
@@ -152,6 +153,11 @@ pub(crate) async fn run(
             ownership::hand_back(&create_admin(connection)?, registry, yes, terminal).await
         }
     }
+}
+
+/// A registry may take an empty subject, as from an unset shell variable, for the global scope.
+fn parse_subject(text: &str) -> Result<String, &'static str> {
+    if text.trim().is_empty() { Err("the subject is empty") } else { Ok(text.to_owned()) }
 }
 
 fn parse_version(text: &str) -> Result<Version, &'static str> {

@@ -12,13 +12,14 @@ use ottla_admin::schemas::{
 use ottla_admin::{Exit, Failure};
 use ottla_transcoder::RegistryClient;
 
-use super::{Version, parse_version};
+use super::{Version, parse_subject, parse_version};
 use crate::output::{Render, Text};
 use crate::terminal::Terminal;
 
 #[derive(Debug, Args)]
 pub(super) struct SchemaFileArgs {
     /// Subject, such as orders-value
+    #[arg(value_parser = parse_subject)]
     subject: String,
     /// File with the schema, or - for stdin
     file: PathBuf,
@@ -36,6 +37,7 @@ pub(super) struct SchemaFileArgs {
 #[derive(Debug, Args)]
 pub(super) struct DeleteArgs {
     /// Subject, such as orders-value
+    #[arg(value_parser = parse_subject)]
     subject: String,
     /// Only delete this version: a number, or latest
     #[arg(long = "version", value_name = "VERSION", value_parser = parse_version)]

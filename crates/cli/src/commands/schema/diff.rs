@@ -9,7 +9,7 @@ use ottla_transcoder::RegistryClient;
 use serde::Serialize;
 
 use super::changes::SchemaFile;
-use super::{Version, parse_version};
+use super::{Version, parse_subject, parse_version};
 use crate::escape::escape_controls;
 use crate::output::{Render, Text};
 use crate::terminal::Terminal;
@@ -17,6 +17,7 @@ use crate::terminal::Terminal;
 #[derive(Debug, Args)]
 pub(super) struct DiffArgs {
     /// Subject, such as orders-value
+    #[arg(value_parser = parse_subject)]
     subject: String,
     /// Old version; the default is the one before the latest, or with --file the latest
     #[arg(value_parser = parse_old_version)]

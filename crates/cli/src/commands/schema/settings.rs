@@ -7,6 +7,7 @@ use ottla_admin::schemas::{
 use ottla_admin::{Exit, Failure};
 use ottla_transcoder::RegistryClient;
 
+use super::parse_subject;
 use crate::output::{Render, Text, format_or_dash};
 use crate::terminal::Terminal;
 
@@ -24,6 +25,7 @@ const MODES: [&str; 4] = ["READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT"
 #[derive(Debug, Args)]
 pub(super) struct ConfigArgs {
     /// Subject, or a context as :.NAME:; the default is the registry's global config
+    #[arg(value_parser = parse_subject)]
     subject: Option<String>,
     /// Set the compatibility level; with BACKWARD, a new schema must read the data of the previous one
     #[arg(long, value_name = "LEVEL", ignore_case = true, value_parser = LEVELS)]
@@ -36,6 +38,7 @@ pub(super) struct ConfigArgs {
 #[derive(Debug, Args)]
 pub(super) struct ModeArgs {
     /// Subject, or a context as :.NAME:; the default is the registry's global mode
+    #[arg(value_parser = parse_subject)]
     subject: Option<String>,
     /// Set the mode; IMPORT keeps the existing versions, and accepts only schemas that come with an id
     #[arg(long, value_name = "MODE", ignore_case = true, value_parser = MODES)]

@@ -11,7 +11,7 @@ use ottla_admin::text::abbreviate_list;
 use ottla_admin::{Exit, Failure};
 use ottla_transcoder::RegistryClient;
 
-use super::{Version, parse_version};
+use super::{Version, parse_subject, parse_version};
 use crate::escape::escape_lines;
 use crate::output::{OutputFormat, Render, TableRow, Text, format_or_dash};
 use crate::terminal::Terminal;
@@ -29,7 +29,7 @@ pub(super) struct ListArgs {
 #[command(group(ArgGroup::new("schema").required(true).multiple(true)))]
 pub(super) struct ShowArgs {
     /// Subject, such as orders-value; with --id, it only selects the context
-    #[arg(group = "schema")]
+    #[arg(group = "schema", value_parser = parse_subject)]
     subject: Option<String>,
     /// Version number, which may be that of a soft-deleted version; the default is the latest
     #[arg(long = "version", value_name = "VERSION", value_parser = parse_version, conflicts_with_all = ["id", "guid"])]
