@@ -5,6 +5,7 @@ mod commands;
 mod groups;
 mod produce;
 mod records;
+mod schemas;
 mod status;
 mod topics;
 
@@ -124,7 +125,7 @@ fn explain_unreachable(console: &Console, error: ApiError) -> ApiError {
 fn body_limit(name: &str) -> usize {
     match name {
         "produce" => RECORD_BODY_MAX,
-        "record" | "records" | "resend" => SCAN_BODY_MAX,
+        "record" | "records" | "resend" | "schemas" => SCAN_BODY_MAX,
         _ => BODY_MAX,
     }
 }
@@ -149,6 +150,9 @@ async fn dispatch(console: &Console, session: &Caller<'_>, name: &str, body: Bod
         "status" => status::of_brokers(session, read_json(body, limit).await?).await,
         "records" => records::scan(console, session, read_json(body, limit).await?).await,
         "record" => records::get(console, session, read_json(body, limit).await?).await,
+        "schemas" => {
+            Box::pin(schemas::query(console, session, read_json(body, limit).await?)).await
+        }
         "produce" => produce::produce(console, session, read_json(body, limit).await?).await,
         "resend" => {
             Box::pin(produce::resend(console, session, read_json(body, limit).await?)).await

@@ -55,6 +55,11 @@ fn developer_searches_decodes_and_resends_records() -> Result<()> {
 }
 
 #[test]
+fn developer_browses_and_checks_schemas() -> Result<()> {
+    run_test_file("schemas", &[])
+}
+
+#[test]
 fn hostile_large_and_encoded_records_are_shown() -> Result<()> {
     run_test_file("records", &[])
 }

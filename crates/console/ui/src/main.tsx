@@ -15,7 +15,9 @@ import { Groups } from "./views/Groups";
 import { BrokerPage, Overview } from "./views/Overview";
 import { Quotas } from "./views/Quotas";
 import { Reassignments } from "./views/Reassignments";
+import { Schemas } from "./views/Schemas";
 import { SignIn } from "./views/SignIn";
+import { SubjectPage } from "./views/Subject";
 import { TopicPage } from "./views/Topic";
 import { TopicList } from "./views/Topics";
 import { Transactions } from "./views/Transactions";
@@ -27,6 +29,8 @@ const VIEWS = new Map<string, [view: () => JSX.Element, entry: string]>([
   ["broker", [BrokerPage, ""]],
   ["topics", [TopicList, "topics"]],
   ["topic", [TopicPage, "topics"]],
+  ["schemas", [Schemas, "schemas"]],
+  ["subject", [SubjectPage, "schemas"]],
   ["groups", [Groups, "groups"]],
   ["group", [GroupPage, "groups"]],
   ["transactions", [Transactions, "transactions"]],
@@ -41,6 +45,7 @@ const VIEWS = new Map<string, [view: () => JSX.Element, entry: string]>([
 const NAVIGATION: [string, string, string][] = [
   ["", "Overview", "M2 9h3l2-5 3 9 2-4h3"],
   ["topics", "Topics", "M2 4h12M2 8h8M2 12h10"],
+  ["schemas", "Schemas", "M6 2H4v4.5L2.5 8 4 9.5V14h2m4-12h2v4.5L13.5 8 12 9.5V14h-2"],
   ["groups", "Groups", "M2 8h5m0 0 4-4h3M7 8h7M7 8l4 4h3"],
   ["transactions", "Transactions", "M5 2H2.5v12H5m6-12h2.5v12H11M5.5 8l2 2 3-4"],
   ["clients", "Clients", "M2 3h12v8H2zm3 11h6"],

@@ -29,6 +29,7 @@ import { GroupState } from "./Groups";
 import { Produce } from "./Produce";
 import { Reassign } from "./Reassignments";
 import { Records } from "./Records";
+import { TopicSchemas } from "./Schemas";
 import { Tiering } from "./Tiering";
 
 interface Props {
@@ -40,6 +41,7 @@ const TABS: [string, string][] = [
   ["records", "Records"],
   ["partitions", "Partitions"],
   ["consumers", "Consumers"],
+  ["schemas", "Schemas"],
   ["configs", "Configs"],
   ["tiering", "Tiered storage"],
 ];
@@ -113,6 +115,7 @@ export function TopicPage(): JSX.Element {
             )}
             {tab === "partitions" && <Partitions name={name} topic={topic} />}
             {tab === "consumers" && <Consumers name={name} />}
+            {tab === "schemas" && <TopicSchemas name={name} />}
             {tab === "configs" && <Configs kind="topic" name={name} />}
             {tab === "tiering" && <Tiering name={name} topic={topic} />}
           </>
