@@ -52,6 +52,7 @@ mod quorum_membership;
 mod reassignments;
 mod recompression;
 mod recovery;
+mod schema_commands;
 mod schema_records;
 mod schema_registry;
 mod security;
