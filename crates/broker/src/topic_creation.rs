@@ -129,9 +129,17 @@ impl AutoTopicCreator {
             OFFSETS_TOPIC => offsets_topic(name, &config),
             SHARE_TOPIC => share_state_topic(name, &config.topics.share_log),
             TRANSACTION_TOPIC => transaction_state_topic(name, &config),
+            ottla_registry_service::TOPIC => self.schemas_topic(name, &config),
             _ => self.user_topic(name, &config),
         });
         topics.collect()
+    }
+
+    /// Every schema registry needs one compacted partition. Another broker may have a registry, although this one has none.
+    fn schemas_topic(&self, name: &TopicName, config: &BrokerConfig) -> CreatableTopic {
+        let replication_factor = self.user_topic(name, config).replication_factor;
+        let topic = creatable_topic(name, 1, 1, &[("cleanup.policy", "compact")]);
+        CreatableTopic { replication_factor, ..topic }
     }
 
     /// The controller's defaults apply unless this broker sets its own (KIP-1211).

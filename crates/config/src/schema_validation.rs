@@ -5,6 +5,7 @@ use crate::settings::RawConfigs;
 
 const LEVEL: &str = "ottla.schema.validation.level";
 const ACTION: &str = "ottla.schema.validation.action";
+const DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";
 
 const KEY: FieldKeys = FieldKeys {
     switches: ["confluent.key.schema.validation", "redpanda.key.schema.id.validation"],
@@ -70,11 +71,18 @@ impl SchemaValidationConfig {
     }
 }
 
-/// Rejects synonyms that disagree, and options without a switch.
+/// Rejects synonyms that disagree, options without a switch, and validation that would discard dead letters.
 pub(crate) fn validate_schema_configs(overrides: &RawConfigs) -> Result<(), ConfigError> {
     for field in [KEY, VALUE] {
         check_synonyms(overrides, field.switches, is_true)?;
         check_synonyms(overrides, field.strategies, parse_strategy)?;
+    }
+
+    let takes_dead_letters = overrides.get(DEAD_LETTERS).is_some_and(|text| is_true(text));
+    if takes_dead_letters && SchemaValidationConfig::read(overrides).is_some_and(|it| it.rejects) {
+        return Err(ConfigError::rule_violation(format!(
+            "schema validation would discard the dead letters of {DEAD_LETTERS}=true; set {ACTION}=count"
+        )));
     }
 
     let mut switches = KEY.switches.iter().chain(&VALUE.switches);
@@ -163,11 +171,12 @@ mod tests {
     }
 
     #[test]
-    fn configs_that_would_be_ignored_are_rejected() {
+    fn configs_that_would_be_ignored_or_lose_records_are_rejected() {
         for text in [
             "ottla.schema.validation.level=payload",
             "confluent.key.schema.validation=true redpanda.key.schema.id.validation=false",
             "confluent.key.subject.name.strategy=com.example.Strategy",
+            "confluent.value.schema.validation=true errors.deadletterqueue.group.enable=true",
         ] {
             assert!(read(text).is_err(), "{text}");
         }

@@ -16,6 +16,8 @@ use crate::topic::{AppendError, Appended, Snapshot};
 
 /// Below the timeouts of Confluent's clients, so that they get the reason.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a request may wait for a thread and run on it.
+const WORKER_TIMEOUT: Duration = Duration::from_secs(15);
 /// The longest pause after losing a race with another broker.
 const JITTER_MICROS_MAX: u64 = 5_000;
 
@@ -133,9 +135,20 @@ impl Api {
             }
 
             let records = std::mem::take(&mut outcome.records);
-            if topic.append(&snapshot, records, deadline).await? == Appended::Committed {
-                outcome.audit.iter().for_each(|change| call.caller.log_change(change));
-                return Ok(outcome);
+            let change = outcome.audit.as_deref().unwrap_or("changed the schema registry");
+            match topic.append(&snapshot, records, deadline).await {
+                Ok(Appended::Preempted) => {}
+                Ok(Appended::Committed) => {
+                    call.caller.log_change(change);
+                    return Ok(outcome);
+                }
+                Err(error) => {
+                    // If the write commits later, the client's retry changes nothing, and so logs nothing.
+                    if matches!(error, AppendError::TimedOut(_)) {
+                        call.caller.log_change(&format!("possibly {change}"));
+                    }
+                    return Err(error.into());
+                }
             }
 
             let jitter = u64::from_be_bytes(ottla_sys::random_bytes()) % JITTER_MICROS_MAX;
@@ -178,17 +191,25 @@ impl Api {
     }
 
     async fn execute(&self, call: &Call, snapshot: Arc<Snapshot>) -> Result<Outcome, ApiError> {
+        let is_quick = call.request.is_quick(&snapshot.state);
         let context = self.context.clone();
         let settings = self.settings.clone();
         let Call { request, caller } = call.clone();
         let work = move || execute(&snapshot.state, &context.cache, &settings, &*caller, &request);
 
-        let pool = match (call.request.may_parse_schemas(), call.request.kind()) {
-            (true, _) => &self.context.parsers,
-            (false, RequestKind::Static | RequestKind::ById) => return work(),
-            (false, _) => &self.context.readers,
-        };
-        pool.run(work).await.unwrap_or_else(|| Err(internal_error()))
+        if is_quick {
+            return work();
+        }
+
+        let Context { parsers, readers, .. } = &*self.context;
+        let pool = if call.request.may_parse_schemas() { parsers } else { readers };
+        match tokio::time::timeout(WORKER_TIMEOUT, pool.run(work)).await {
+            Ok(result) => result.unwrap_or_else(|| Err(internal_error())),
+            Err(_) => Err(ApiError::new(
+                code::UNAVAILABLE,
+                "the schema registry is overloaded; try again",
+            )),
+        }
     }
 }
 

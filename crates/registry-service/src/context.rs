@@ -5,12 +5,16 @@ use std::sync::Arc;
 use ottla_node_context::NodeContext;
 use ottla_registry::SchemaCache;
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::topic::SchemasTopic;
 
 /// Two, so that one expensive request does not delay all others.
 const API_THREADS: usize = 2;
+
+const DETACHED_BYTES_MAX: usize = 64 << 20;
+/// About the memory of a waiting task.
+const TASK_BYTES: usize = 2 << 10;
 
 pub(crate) struct Context {
     pub(crate) node: Arc<NodeContext>,
@@ -23,6 +27,10 @@ pub(crate) struct Context {
     pub(crate) readers: WorkerPool,
     /// For produced batches.
     pub(crate) validators: WorkerPool,
+    /// The memory for batches that are validated while no connection accounts for them.
+    detached_bytes: Arc<Semaphore>,
+    /// The threads for the batches of topics that only count, together.
+    pub(crate) counting_threads: Arc<Semaphore>,
 }
 
 impl Context {
@@ -36,8 +44,16 @@ impl Context {
             parsers: WorkerPool::new(&runtime, API_THREADS),
             readers: WorkerPool::new(&runtime, API_THREADS),
             validators: WorkerPool::new(&runtime, cores),
+            detached_bytes: Arc::new(Semaphore::new(DETACHED_BYTES_MAX)),
+            counting_threads: Arc::new(Semaphore::new(cores.div_ceil(2))),
             runtime,
         }
+    }
+
+    /// Returns `None` if too many bytes are detached already.
+    pub(crate) fn reserve_detached(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        let permits = u32::try_from(bytes.saturating_add(TASK_BYTES)).ok()?;
+        self.detached_bytes.clone().try_acquire_many_owned(permits).ok()
     }
 }
 

@@ -12,6 +12,7 @@ use ottla_serdes::limits::STACK_BYTES_MIN;
 use ottla_sys::essential;
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::context::Context;
 use crate::http::RegistryListener;
@@ -111,6 +112,12 @@ impl SchemaRegistry {
     /// The validator of a topic, if it has one.
     pub fn validator(&self, topic: &str) -> Option<Arc<TopicValidator>> {
         self.validators.load().get(topic).cloned()
+    }
+
+    /// Accounts for a request that keeps waiting for validation if its connection closes. Returns `None` if there are
+    /// too many.
+    pub fn reserve_detached(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        self.running.lock().as_ref()?.context.reserve_detached(bytes)
     }
 
     /// Closes the listener and its connections. A write in progress may or may not take effect.

@@ -12,9 +12,11 @@ use ottla_metrics::{Definition, label, table};
 use ottla_partitions::Rejection;
 use ottla_registry::State;
 use ottla_types::{ErrorCode, MonoTime};
+use tokio::sync::Semaphore;
 
 use self::records::{BatchCheck, Freshness, Rules, Verdict};
 use crate::context::Context;
+use crate::topic::Snapshot;
 
 /// Below the default timeouts of producers, so that they get the error and retry.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -23,6 +25,12 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub struct TopicValidator {
     context: Arc<Context>,
     rules: Rules,
+}
+
+struct Job {
+    batch: Bytes,
+    threads: Arc<Semaphore>,
+    deadline: MonoTime,
 }
 
 impl std::fmt::Debug for TopicValidator {
@@ -37,39 +45,58 @@ impl TopicValidator {
     }
 
     /// Validates a batch on this thread if that needs only known ids. Returns `None` if it needs [`Self::validate`].
-    pub fn try_validate(&self, batch: &Bytes) -> Option<Result<(), Rejection>> {
-        if self.rules.needs_schemas() {
+    /// A topic that only counts accepts every batch at once.
+    pub fn try_validate(self: &Arc<Self>, batch: &Bytes) -> Option<Result<(), Rejection>> {
+        if !self.rules.needs_schemas() {
+            let snapshot = self.context.topic.snapshot();
+            match self.check(batch, &snapshot.state, Freshness::MaybeStale, None) {
+                Verdict::UnknownId => {}
+                verdict => return Some(self.conclude(verdict)),
+            }
+        }
+
+        if self.rules.config.rejects {
             return None;
         }
-
-        let snapshot = self.context.topic.snapshot();
-        match self.check(batch, &snapshot.state, Freshness::MaybeStale, None) {
-            Verdict::UnknownId => None,
-            verdict => Some(self.conclude(verdict)),
-        }
+        self.count_in_background(batch);
+        Some(Ok(()))
     }
 
-    /// Validates a batch on the registry's threads, and reads `_schemas` to its end if an id is unknown.
+    fn count_in_background(self: &Arc<Self>, batch: &Bytes) {
+        let Some(memory) = self.context.reserve_detached(batch.len()) else {
+            return self.count(&table::SCHEMA_UNCHECKED_BATCHES, 1);
+        };
+
+        // A slice would keep its whole request in memory.
+        let batch = Bytes::copy_from_slice(batch);
+        let counting = self.clone().validate(batch, self.context.counting_threads.clone());
+        self.context.runtime.spawn(async move { drop((counting.await, memory)) });
+    }
+
+    /// Validates a batch for which [`Self::try_validate`] has no result, on the registry's threads. If an id is unknown,
+    /// it reads `_schemas` to its end. `threads` limits the threads of one client, so that it cannot delay all others.
     ///
     /// # Errors
     /// Returns `INVALID_RECORD` with the invalid records, or a retriable error if the registry is unavailable.
-    pub async fn validate(self: Arc<Self>, batch: Bytes) -> Result<(), Rejection> {
-        let deadline = self.context.node.clock.now().after(TIMEOUT);
+    pub async fn validate(
+        self: Arc<Self>,
+        batch: Bytes,
+        threads: Arc<Semaphore>,
+    ) -> Result<(), Rejection> {
+        let job = Job { batch, threads, deadline: self.context.node.clock.now().after(TIMEOUT) };
         let topic = &self.context.topic;
 
         let checked = async {
-            let known = topic.snapshot().state.clone();
-            match self.check_on_worker(batch.clone(), known, Freshness::MaybeStale, deadline).await
-            {
-                Verdict::UnknownId => {}
-                verdict => return verdict,
+            // Otherwise `try_validate` has just found an unknown id.
+            if self.rules.needs_schemas() {
+                match self.check_on_worker(&job, topic.snapshot(), Freshness::MaybeStale).await {
+                    Verdict::UnknownId => {}
+                    verdict => return verdict,
+                }
             }
 
             match topic.catch_up().await {
-                Ok(current) => {
-                    let state = current.state.clone();
-                    self.check_on_worker(batch, state, Freshness::Current, deadline).await
-                }
+                Ok(current) => self.check_on_worker(&job, current, Freshness::Current).await,
                 Err(problem) => Verdict::Unchecked(problem),
             }
         };
@@ -80,13 +107,16 @@ impl TopicValidator {
 
     async fn check_on_worker(
         self: &Arc<Self>,
-        batch: Bytes,
-        state: State,
+        job: &Job,
+        snapshot: Arc<Snapshot>,
         freshness: Freshness,
-        deadline: MonoTime,
     ) -> Verdict {
+        let _thread = job.threads.acquire().await;
+
         let validator = self.clone();
-        let work = move || validator.check(&batch, &state, freshness, Some(deadline));
+        let batch = job.batch.clone();
+        let deadline = Some(job.deadline);
+        let work = move || validator.check(&batch, &snapshot.state, freshness, deadline);
 
         let verdict = self.context.validators.run(work).await;
         verdict.unwrap_or_else(|| Verdict::Unchecked("validation was aborted".to_owned()))

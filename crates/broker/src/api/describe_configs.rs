@@ -28,6 +28,14 @@ pub(crate) fn handle(
     ctx: &RequestContext,
     request: DescribeConfigsRequest,
 ) -> Reply<DescribeConfigsResponse> {
+    if let [resource] = request.resources.as_slice()
+        && status::is_public(resource)
+        && let Some(page) = status::describe(telemetry, schemas, ctx, resource)
+    {
+        let results = vec![resource_result(resource, Ok(page))];
+        return Reply::Now(DescribeConfigsResponse { results, ..Default::default() });
+    }
+
     let options = DescribeOptions {
         synonyms: request.include_synonyms,
         documentation: request.include_documentation,

@@ -186,7 +186,7 @@ impl ProduceState {
         }
 
         if checks_schemas {
-            match schemas::begin_validation(parts, &mut state, held, id.as_ref()) {
+            match schemas::begin_validation(parts, ctx, &mut state, held, id.as_ref()) {
                 Validation::Done(valid) => held = valid,
                 Validation::Pending(validation) => {
                     state.validation = Some(validation);
@@ -373,19 +373,25 @@ impl ProduceState {
 
     fn validate_then_reply(mut self, parts: &Arc<NodeParts>) -> Reply<ProduceResponse> {
         let Some(validation) = self.validation.take() else { return self.verify_then_reply(parts) };
+
+        // With acks=0, a producer may disconnect as soon as it has sent its last request.
         let is_unacknowledged = self.acks == Some(Acks::None);
+        let memory = is_unacknowledged
+            .then(|| parts.schemas.reserve_detached(validation.request_bytes))
+            .flatten();
+        let outlives_connection = memory.is_some();
 
         let parts = parts.clone();
         let reply = Reply::Later(Box::pin(async move {
             validation.validate_and_append(&parts, &mut self).await;
+            drop(memory);
             match self.verify_then_reply(&parts) {
                 Reply::Later(wait) => wait.await,
                 ready => ready,
             }
         }));
 
-        // With acks=0, a producer may disconnect as soon as it has sent its last request.
-        if is_unacknowledged { reply.complete_on_drop() } else { reply }
+        if outlives_connection { reply.complete_on_drop() } else { reply }
     }
 
     fn verify_then_reply(mut self, parts: &Arc<NodeParts>) -> Reply<ProduceResponse> {

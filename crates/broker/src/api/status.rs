@@ -16,8 +16,14 @@ use crate::request::RequestContext;
 /// A string in the Kafka protocol has at most this many bytes.
 const PART_MAX: usize = i16::MAX as usize;
 
-/// Returns the status page that `resource` names as its only key, as JSON in several parts. The caller has authorized
-/// DescribeConfigs on the resource.
+/// Whether `resource` asks only for the schema registry's address, which like the brokers' needs no permission.
+pub(super) fn is_public(resource: &DescribeConfigsResource) -> bool {
+    resource.resource_type == ConfigKind::Broker.code()
+        && matches!(resource.configuration_keys.as_deref(), Some([key]) if *key == "ottla.status.schema.registry")
+}
+
+/// Returns the status page that `resource` names as its only key, as JSON in several parts. Unless it is public, the caller
+/// has authorized DescribeConfigs on the resource.
 pub(super) fn describe(
     telemetry: &Telemetry,
     schemas: &SchemaRegistry,

@@ -67,7 +67,9 @@ impl ControllerOperation<'_> {
             }
 
             let changes = self.replacement_changes(resource, configs);
-            let outcome = self.check_config(resource, &changes, origin);
+            let outcome = self
+                .check_schemas_topic_replacement(resource, &changes)
+                .and_then(|()| self.check_config(resource, &changes, origin));
             if outcome.is_ok() {
                 records.extend(config_records(resource, &changes));
             }

@@ -36,6 +36,20 @@ impl ControllerOperation<'_> {
         Err(ApiError::new(ErrorCode::PolicyViolation, text))
     }
 
+    /// Tools that replace all configs of a topic omit those that they do not know.
+    pub(super) fn check_schemas_topic_replacement(
+        &self,
+        resource: &ConfigResource,
+        changes: &[(String, Option<String>)],
+    ) -> Outcome {
+        let is_omitted = changes.iter().any(|(name, value)| name == MANAGED && value.is_none());
+        if resource.kind == ConfigKind::Topic && is_omitted {
+            let operation = format!("have its configs replaced without {MANAGED}");
+            return self.protect_schemas_topic(&resource.name, &operation);
+        }
+        Ok(())
+    }
+
     /// Checks the configs that a resource is about to get.
     pub(super) fn check_schemas_topic_configs(
         &self,

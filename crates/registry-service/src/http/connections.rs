@@ -9,6 +9,8 @@ use ottla_types::MonoTime;
 use tokio::task::AbortHandle;
 
 const CONNECTIONS_MAX: usize = 1024;
+/// The limit while the broker is running out of file descriptors.
+const CONNECTIONS_MAX_IN_SHORTAGE: usize = 64;
 /// Longer than any request takes, so it also ends a client that stalls while sending or receiving.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -28,14 +30,16 @@ impl Connections {
         Self { clock, open: Vec::new() }
     }
 
-    /// Serves a new connection. If there are too many, or the broker needs the file descriptors, it replaces the one
-    /// that has been idle for longest, so that idle connections cannot lock out clients.
+    /// Serves a new connection. At the limit, it replaces the one whose last request is the oldest, so that idle
+    /// connections cannot lock out clients.
     pub(super) fn spawn<F>(&mut self, serve: impl FnOnce(Arc<Activity>) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
     {
         self.open.retain(|(_, task)| !task.is_finished());
-        if self.open.len() >= CONNECTIONS_MAX || ottla_net::is_near_open_files_max() {
+        let is_shortage = ottla_net::is_near_open_files_max();
+        let limit = if is_shortage { CONNECTIONS_MAX_IN_SHORTAGE } else { CONNECTIONS_MAX };
+        if self.open.len() >= limit {
             self.close_longest_idle();
         }
 

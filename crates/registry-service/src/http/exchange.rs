@@ -8,7 +8,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::{Method, Response, StatusCode};
-use ottla_config::RegistryConfig;
+use ottla_config::{ConsoleConfig, RegistryConfig};
 use ottla_metrics::{label, table};
 use ottla_net::TlsPeer;
 use ottla_registry::limits::BODY_BYTES_MAX;
@@ -20,12 +20,12 @@ use crate::api::{Api, Call, code, internal_error};
 use crate::context::Context;
 use crate::{AuthenticationError, Caller, ClientCredentials, Security};
 
-/// The memory for the bodies of all requests and responses.
+/// The memory for the bodies of all requests and responses, beyond their uncounted bytes.
 const BUFFERED_BYTES_MAX: usize = 128 << 20;
-/// Smaller responses need no share of that, so that lookups by id work while it is exhausted.
-const UNCOUNTED_RESPONSE_BYTES: usize = 64 << 10;
-/// What a request counts for besides its body, which limits the writes that wait after their clients have left.
-const REQUEST_OVERHEAD_BYTES: usize = 16 << 10;
+/// Small bodies need no share of that, so that most requests work while it is exhausted.
+const UNCOUNTED_BYTES: usize = 64 << 10;
+/// The limit on writes in progress, which continue after their clients have left.
+const WRITES_MAX: usize = 1024;
 
 const STATUS_PATH: &str = "/ottla/status";
 
@@ -33,9 +33,10 @@ pub(super) struct Server {
     context: Arc<Context>,
     api: Api,
     pub(super) security: Arc<dyn Security>,
-    /// The configured host name, if the listener is on loopback.
-    loopback_host: Option<String>,
+    /// If the listener is on loopback: its host names, besides `localhost` and IP addresses.
+    loopback_hosts: Option<Vec<String>>,
     memory: Arc<Semaphore>,
+    writes: Arc<Semaphore>,
 }
 
 /// The other end of a connection.
@@ -69,11 +70,17 @@ impl Server {
         security: Arc<dyn Security>,
         local: IpAddr,
     ) -> Self {
+        let node = &context.node;
+        let mut hosts =
+            ConsoleConfig::read(&node.config.load(), node.layers.load().texts()).allowed_hosts;
+        hosts.push(config.listener.host.clone());
+
         Self {
             api: Api::new(context.clone(), config),
             context,
             security,
-            loopback_host: local.is_loopback().then(|| config.listener.host.clone()),
+            loopback_hosts: local.is_loopback().then_some(hosts),
+            writes: Arc::new(Semaphore::new(WRITES_MAX)),
             memory: Arc::new(Semaphore::new(BUFFERED_BYTES_MAX)),
         }
     }
@@ -118,15 +125,26 @@ impl Server {
         }
 
         let body = if has_body { Some(self.read_body(body).await?) } else { None };
-        let bytes = body.as_ref().map_or(&[][..], |it| &it.bytes);
-        let query = head.uri.query().unwrap_or_default();
-        let request = Request::parse(head.method.as_str(), head.uri.path(), query, bytes)?;
+        let is_large = body.as_ref().is_some_and(|it| it.bytes.len() > UNCOUNTED_BYTES);
+        let parse = move || {
+            let bytes = body.as_ref().map_or(&[][..], |it| &it.bytes);
+            let query = head.uri.query().unwrap_or_default();
+            (Request::parse(head.method.as_str(), head.uri.path(), query, bytes), body)
+        };
+
+        // The body keeps its share of the memory limit, which then stands for the parsed request.
+        let (request, body) = if is_large {
+            self.context.parsers.run(parse).await.ok_or_else(internal_error)?
+        } else {
+            parse()
+        };
+        let request = request?;
         *operation = request.name();
 
         let call = Call { request: Arc::new(request), caller };
         let outcome = if call.request.kind() == RequestKind::Write {
             // In a task of its own, because this one ends when the client disconnects.
-            let permit = self.reserve(REQUEST_OVERHEAD_BYTES)?;
+            let permit = self.writes.clone().try_acquire_owned().map_err(|_| overloaded())?;
             let server = self.clone();
             let task = tokio::spawn(async move {
                 let _memory = (permit, body);
@@ -159,12 +177,12 @@ impl Server {
                 }
             })?;
 
-        if let Some(own_host) = &self.loopback_host
+        if let Some(hosts) = &self.loopback_hosts
             && caller.is_anonymous()
-            && headers::is_browser_under_foreign_name(headers, own_host)
+            && !headers::has_known_host(headers, hosts)
         {
-            let message =
-                "a browser can reach this schema registry only as localhost or by its IP address";
+            let message = "the schema registry is not served under that host name; use localhost, or add the name to \
+                ottla.console.allowed.hosts";
             return Err(ApiError::new(code::DENIED, message));
         }
         Ok(caller)
@@ -189,7 +207,8 @@ impl Server {
                 return Err(too_large());
             }
 
-            buffered.permit.merge(self.reserve(data.len())?);
+            let counted = (buffered.bytes.len() + data.len()).saturating_sub(UNCOUNTED_BYTES);
+            buffered.permit.merge(self.reserve(counted - buffered.permit.num_permits())?);
             buffered.bytes.extend_from_slice(&data);
         }
         Ok(buffered)
@@ -197,21 +216,22 @@ impl Server {
 
     fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit, ApiError> {
         let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
-
-        self.memory.clone().try_acquire_many_owned(permits).map_err(|_| {
-            ApiError::new(code::UNAVAILABLE, "too many large requests are in progress; try again")
-        })
+        self.memory.clone().try_acquire_many_owned(permits).map_err(|_| overloaded())
     }
 
     fn success_response(&self, success: Success) -> Result<Response<Full<Bytes>>, ApiError> {
         let Success { body, warnings } = success;
-        let permit = self.reserve(body.len().saturating_sub(UNCOUNTED_RESPONSE_BYTES))?;
+        let permit = self.reserve(body.len().saturating_sub(UNCOUNTED_BYTES))?;
         let body = Bytes::from_owner(Buffered { bytes: body.into_bytes(), permit });
 
         let mut response = json_response(StatusCode::OK, body);
         headers::add_warnings(response.headers_mut(), &warnings);
         Ok(response)
     }
+}
+
+fn overloaded() -> ApiError {
+    ApiError::new(code::UNAVAILABLE, "too many writes or large requests are in progress; try again")
 }
 
 fn error_response(error: &ApiError) -> Response<Full<Bytes>> {

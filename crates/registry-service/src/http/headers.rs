@@ -50,21 +50,18 @@ pub(super) fn has_accepted_content_type(headers: &HeaderMap) -> bool {
     accepted.any(|it| it.eq_ignore_ascii_case(media_type))
 }
 
-/// Whether a browser has reached a loopback address under another host name than `own_host` or `localhost`, as a web
-/// page can arrange by DNS rebinding.
-pub(super) fn is_browser_under_foreign_name(headers: &HeaderMap, own_host: &str) -> bool {
-    // A page can replace its user agent in some browsers, but neither of the other headers.
-    let is_browser = text(headers, header::USER_AGENT).is_some_and(|it| it.starts_with("Mozilla/"))
-        || headers.contains_key(header::ORIGIN)
-        || headers.contains_key(header::REFERER);
+/// Whether a request has no host name, or is for `localhost`, an IP address or one of `known`. By DNS rebinding, a web
+/// page can reach a loopback address under its own name.
+pub(super) fn has_known_host(headers: &HeaderMap, known: &[String]) -> bool {
+    let Some(authority) = text(headers, header::HOST).and_then(|it| it.parse::<Authority>().ok())
+    else {
+        return !headers.contains_key(header::HOST);
+    };
+    let host = authority.host().trim_matches(['[', ']']);
 
-    let authority = text(headers, header::HOST).and_then(|it| it.parse::<Authority>().ok());
-    let is_own_name = authority.is_some_and(|authority| {
-        let host = authority.host().trim_matches(['[', ']']);
-        host.parse::<IpAddr>().is_ok()
-            || ["localhost", own_host].iter().any(|name| name.eq_ignore_ascii_case(host))
-    });
-    is_browser && !is_own_name
+    host.parse::<IpAddr>().is_ok()
+        || host.eq_ignore_ascii_case("localhost")
+        || known.iter().any(|name| name.eq_ignore_ascii_case(host))
 }
 
 /// Adds each warning as a JSON string in ASCII, as far as they fit. A field in the body would break Java clients.
@@ -137,18 +134,15 @@ mod tests {
             assert_eq!(has_accepted_content_type(&parse(lines)), is_accepted, "{lines:?}");
         }
 
-        for (lines, is_foreign) in [
-            (["user-agent: Mozilla/5.0", "host: example.com:8081"], true),
-            (["origin: http://example.com:8081", "host: example.com:8081"], true),
-            (["user-agent: Mozilla/5.0", "host: [::1]:8081"], false),
-            (["user-agent: Mozilla/5.0", "host: LOCALHOST"], false),
-            (["user-agent: Java/21", "host: example.com:8081"], false),
+        for (line, is_known) in [
+            ("host: example.com:8081", false),
+            ("host: a b", false),
+            ("host: [::1]:8081", true),
+            ("host: LOCALHOST", true),
+            ("host: own:8081", true),
+            ("accept: */*", true),
         ] {
-            assert_eq!(
-                is_browser_under_foreign_name(&parse(&lines), "own"),
-                is_foreign,
-                "{lines:?}"
-            );
+            assert_eq!(has_known_host(&parse(&[line]), &["own".to_owned()]), is_known, "{line}");
         }
     }
 

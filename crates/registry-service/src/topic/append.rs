@@ -14,6 +14,7 @@ use ottla_registry::{Record, TOPIC};
 use ottla_types::{ErrorCode, MonoTime, Offset};
 
 use super::{Leader, SchemasTopic, Snapshot, describe_error, error_code};
+use crate::service::is_managed;
 
 const PRODUCE_TIMEOUT_MS: i32 = 5_000;
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -125,7 +126,7 @@ impl SchemasTopic {
                     "the leader of {TOPIC} has not responded"
                 )));
             };
-            let Err(failed) = attempt else {
+            let Err(mut failed) = attempt else {
                 drop(
                     tokio::time::timeout(READ_BACK_TIMEOUT, self.wait_for_snapshot(has_advanced))
                         .await,
@@ -150,7 +151,11 @@ impl SchemasTopic {
                 return Ok(if is_committed { Appended::Committed } else { Appended::Preempted });
             }
 
-            if self.node.clock.time_until(deadline) <= RETRY_BACKOFF {
+            let is_handed_back = !is_managed(&self.node.image.load());
+            if is_handed_back {
+                failed.problem = format!("this registry no longer manages {TOPIC}");
+            }
+            if is_handed_back || self.node.clock.time_until(deadline) <= RETRY_BACKOFF {
                 let error = if is_in_doubt { AppendError::TimedOut } else { AppendError::Rejected };
                 return Err(error(failed.problem));
             }

@@ -87,7 +87,11 @@ pub(crate) async fn look_up_ends(context: Arc<Context>) {
     let lookups = &topic.ends;
 
     loop {
-        lookups.wanted.notified().await;
+        // An old failure says nothing about the next lookup.
+        if tokio::time::timeout(CATCH_UP_TIMEOUT, lookups.wanted.notified()).await.is_err() {
+            lookups.failure.record_success();
+            lookups.wanted.notified().await;
+        }
         let number = lookups.started.fetch_add(1, Ordering::SeqCst) + 1;
 
         match topic.look_up_end().await {

@@ -16,8 +16,8 @@ use super::framing::Framed;
 const REPORTED_RECORDS_MAX: usize = 100;
 /// A record's headers take 32 times as much memory as in the batch.
 const HEADERS_MAX: usize = 10_000;
-/// Larger payloads get no larger budget, so that one record cannot take minutes.
-const BUDGETED_BYTES_MAX: usize = 4 << 20;
+/// The work on the keys or the values of one batch, about a second. A timeout would make the producer send it again.
+const BATCH_STEPS_MAX: u64 = 100_000_000;
 
 /// What a topic requires of its records.
 pub(super) struct Rules {
@@ -177,6 +177,7 @@ struct FieldCheck<'a> {
     registered_name: String,
     parsed: Option<(SchemaKey, Arc<Schema>)>,
     message_indexes: Vec<u32>,
+    steps_left: u64,
 }
 
 impl<'a> FieldCheck<'a> {
@@ -190,6 +191,7 @@ impl<'a> FieldCheck<'a> {
             registered_name: String::new(),
             parsed: None,
             message_indexes: Vec::new(),
+            steps_left: BATCH_STEPS_MAX,
         }
     }
 
@@ -227,8 +229,11 @@ impl<'a> FieldCheck<'a> {
             return Ok(());
         }
 
-        let mut budget = Budget::for_payload(payload.len().min(BUDGETED_BYTES_MAX));
+        let steps = Budget::for_payload(payload.len()).remaining().min(self.steps_left);
+        let mut budget = Budget::new(steps);
         let validated = schema.validate(&self.message_indexes, payload, &mut budget);
+        self.steps_left -= steps - budget.remaining();
+
         validated
             .map_err(|error| self.invalid(&format!("does not match {}: {error}", describe(key))))
     }

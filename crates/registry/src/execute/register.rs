@@ -42,7 +42,7 @@ impl<'a> Call<'a> {
         if draft.is_verbatim()
             && let Some(version) = find_exact(&draft, &candidates)
         {
-            return self.existing_outcome(version);
+            return self.existing_outcome(version, submission);
         }
 
         let strict = self.parse_as_new(&draft);
@@ -58,7 +58,7 @@ impl<'a> Call<'a> {
 
         draft.render(schema);
         match self.find_equal(&draft, schema, &candidates) {
-            Some(version) => self.existing_outcome(version),
+            Some(version) => self.existing_outcome(version, submission),
             None => self.register_new(draft, &strict?),
         }
     }
@@ -112,7 +112,7 @@ impl<'a> Call<'a> {
         }
 
         let id = self.assign_id(names::context_of(subject), &draft.content)?;
-        let outcome = self.store(subject, number, id, draft.content)?;
+        let outcome = self.store(subject, number, id, draft.content, draft.submission)?;
         Ok(Outcome { warnings: verdict.warnings, ..outcome })
     }
 
@@ -171,7 +171,7 @@ impl<'a> Call<'a> {
             return fail(code::NOT_PERMITTED, message);
         }
 
-        let mut outcome = self.import_version(subject, id, submission.version, content)?;
+        let mut outcome = self.import_version(subject, id, submission, content)?;
         if let Err(error) = parsed {
             outcome
                 .warnings
@@ -184,10 +184,10 @@ impl<'a> Call<'a> {
         &self,
         subject: &str,
         id: SchemaId,
-        number: Option<i32>,
+        submission: &Submission,
         content: Content,
     ) -> Result<Outcome, ApiError> {
-        let number = match number.filter(|&it| it != LATEST) {
+        let number = match submission.version.filter(|&it| it != LATEST) {
             Some(number) => number,
             None => match self.state.versions(subject, false).rfind(|it| it.schema.id == id) {
                 Some(version) => version.number,
@@ -203,11 +203,11 @@ impl<'a> Call<'a> {
                 );
                 fail(code::NOT_PERMITTED, message)
             }
-            Some(version) if !version.is_deleted => self.existing_outcome(version),
+            Some(version) if !version.is_deleted => self.existing_outcome(version, submission),
             _ if number > VERSION_MAX => {
                 fail(code::INVALID_VERSION, format!("the highest version is {VERSION_MAX}"))
             }
-            _ => self.store(subject, number, id, content),
+            _ => self.store(subject, number, id, content, submission),
         }
     }
 
@@ -243,6 +243,7 @@ impl<'a> Call<'a> {
         number: i32,
         id: SchemaId,
         content: Content,
+        submission: &Submission,
     ) -> Result<Outcome, ApiError> {
         names::validate(subject)?;
 
@@ -272,7 +273,7 @@ impl<'a> Call<'a> {
 
         let how = if self.query.force { " and force=true" } else { "" };
         let audit = format!("registered version {number} of subject {subject:?} with id {id}{how}");
-        batch.finish(&self.registration_body(&schema, number)?, audit)
+        batch.finish(&self.registration_body(&schema, number, submission)?, audit)
     }
 
     /// Checks that there is room for a new schema, and that its GUID is unambiguous.
@@ -296,20 +297,35 @@ impl<'a> Call<'a> {
         fail(code::TOO_LARGE, message)
     }
 
-    fn existing_outcome(&self, version: &Version) -> Result<Outcome, ApiError> {
-        Ok(Outcome::json(&self.registration_body(&version.schema, version.number)?))
+    fn existing_outcome(
+        &self,
+        version: &Version,
+        submission: &Submission,
+    ) -> Result<Outcome, ApiError> {
+        Ok(Outcome::json(&self.registration_body(&version.schema, version.number, submission)?))
     }
 
     fn registration_body(
         &self,
         schema: &Arc<StoredSchema>,
         number: i32,
+        submission: &Submission,
     ) -> Result<Value, ApiError> {
         let mut object = Map::new();
         object.insert("id".to_owned(), json!(schema.id.0));
         object.insert("version".to_owned(), json!(number));
 
         write_schema(schema, &mut object);
+
+        // Python's client caches the returned text, which its deserializer would then take for a descriptor.
+        let sent = &submission.content;
+        if sent.type_name == SchemaType::Protobuf.name()
+            && !sent.text.is_empty()
+            && is_base64(&sent.text)
+        {
+            object.shift_remove("schema");
+        }
+
         self.apply_formats(schema, &mut object)?;
         Ok(Value::Object(object))
     }

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use ottla_registry::{ApiError, Guid, Request, RequestKind, SchemaId, SchemaKey};
+use ottla_registry::{
+    AllowAll, ApiError, Guid, Request, RequestKind, SchemaId, SchemaKey, execute,
+};
 
 use crate::harness::Registry;
 use crate::script::{expand, run};
@@ -38,6 +40,20 @@ fn serves_static_endpoints_and_rejects_malformed_requests() {
         POST /subjects/:.c:/versions $INT => error 42208
         GET /subjects?deleted=true => []
     "#);
+}
+
+#[test]
+fn registration_of_a_descriptor_returns_no_text() {
+    let body = br#"{"schemaType":"PROTOBUF","schema":"IgMKAU1iBnByb3RvMw=="}"#;
+    let request = Request::parse("POST", "/subjects/s/versions", "", body).unwrap();
+
+    let (state, cache, settings) = Default::default();
+    let outcome = execute(&state, &cache, &settings, &AllowAll::default(), &request).unwrap();
+    assert!(
+        outcome.body.contains("\"id\":1") && !outcome.body.contains("\"schema\""),
+        "{}",
+        outcome.body
+    );
 }
 
 #[test]

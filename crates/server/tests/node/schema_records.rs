@@ -145,7 +145,6 @@ fn each_user_sees_only_the_schemas_that_the_acls_allow() -> Result<()> {
         (&format!("schema register secret {}", write_file(&node.node, "b.avsc", r#""long""#)?), ""),
         ("topic create t -p 1", ""),
         ("acl grant ada read --topic t", ""),
-        ("acl grant ada describe-configs --cluster", ""),
         ("produce t --value-schema", "1"),
         ("produce t --value-schema=secret:1", "2"),
     ] {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
-use ottla_codec::{Message as _, Reader, RecordData, encode_to_bytes};
+use ottla_codec::{Message, Reader, RecordData, encode_to_bytes};
 use ottla_protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::produce_response::PartitionProduceResponse;
 use ottla_protocol::{ApiKey, ProduceRequest, ProduceResponse, RequestHeader};
@@ -133,26 +133,33 @@ impl RawProducer {
             topic_data: [topic].into(),
             ..Default::default()
         };
+        self.send_request(ApiKey::Produce, PRODUCE_VERSION, &request)
+    }
+
+    /// `version` must not be flexible.
+    fn send_request(&mut self, api: ApiKey, version: i16, request: &impl Message) -> Result<()> {
         let header = RequestHeader {
-            request_api_key: ApiKey::Produce.key(),
-            request_api_version: PRODUCE_VERSION,
+            request_api_key: api.key(),
+            request_api_version: version,
             ..Default::default()
         };
 
-        let frame =
-            [encode_to_bytes(&header, 1)?, encode_to_bytes(&request, PRODUCE_VERSION)?].concat();
+        let frame = [encode_to_bytes(&header, 1)?, encode_to_bytes(request, version)?].concat();
         Ok(self.0.write_all(&[&u32::try_from(frame.len())?.to_be_bytes(), &*frame].concat())?)
     }
 
-    fn receive(&mut self) -> Result<PartitionProduceResponse> {
+    fn receive_response<R: Message>(&mut self, version: i16) -> Result<R> {
         let mut length = [0; 4];
         self.0.read_exact(&mut length)?;
         let mut frame = vec![0; usize::try_from(u32::from_be_bytes(length))?];
         self.0.read_exact(&mut frame)?;
 
-        let mut body = Reader::new(frame.split_off(4).into());
-        Ok(ProduceResponse::decode(&mut body, PRODUCE_VERSION)?.responses[0].partition_responses[0]
-            .clone())
+        Ok(R::decode(&mut Reader::new(frame.split_off(4).into()), version)?)
+    }
+
+    fn receive(&mut self) -> Result<PartitionProduceResponse> {
+        let response: ProduceResponse = self.receive_response(PRODUCE_VERSION)?;
+        Ok(response.responses[0].partition_responses[0].clone())
     }
 
     fn produce(&mut self, topic: &str, batch: Bytes) -> Result<PartitionProduceResponse> {

@@ -9,15 +9,18 @@ use ottla_codec::{InlineVec, Str};
 use ottla_partitions::Rejection;
 use ottla_registry_service::TopicValidator;
 use ottla_types::ErrorCode;
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::order::Turn;
 use super::{PendingAppend, ProduceState};
 use crate::parts::NodeParts;
+use crate::request::RequestContext;
 
 /// A request that waits for its validation, and for the connection's earlier requests.
 pub(super) struct PendingValidation {
     turn: Turn,
+    pub(super) request_bytes: usize,
     transactional_id: Option<Str>,
     /// Each with its validator, unless it is known to be valid.
     appends: Vec<(PendingAppend, Option<Arc<TopicValidator>>)>,
@@ -37,6 +40,7 @@ pub(super) fn is_needed(parts: &NodeParts) -> bool {
 /// Validates what needs no wait, and records the rejections in `state`.
 pub(super) fn begin_validation(
     parts: &NodeParts,
+    ctx: &RequestContext,
     state: &mut ProduceState,
     appends: InlineVec<PendingAppend>,
     transactional_id: Option<&Str>,
@@ -59,6 +63,7 @@ pub(super) fn begin_validation(
 
     Validation::Pending(Box::new(PendingValidation {
         turn: parts.produce_order.enqueue(),
+        request_bytes: usize::try_from(ctx.bytes).unwrap_or(usize::MAX),
         transactional_id: transactional_id.cloned(),
         appends: remaining.into_vec(),
     }))
@@ -71,20 +76,24 @@ impl PendingValidation {
         parts: &Arc<NodeParts>,
         state: &mut ProduceState,
     ) {
-        let Self { mut turn, transactional_id, appends } = self;
-        let results = validate_all(&appends).await;
+        let Self { mut turn, transactional_id, appends, .. } = self;
+        let order = &parts.produce_order;
+        let results = validate_all(&appends, &order.threads).await;
+
+        turn.wait().await;
+        let now = parts.node.clock.now();
+        order.expire_gaps(now);
 
         let mut valid = InlineVec::new();
         for ((mut append, _), result) in appends.into_iter().zip(results) {
             // From here on, the request is handled alone, so its index is 0.
             append.request = 0;
-            match result {
+            match order.keep_sequence_order(&append, result, now) {
                 Ok(()) => valid.push(append),
                 Err(rejection) => state.reject_append(parts, &append, rejection),
             }
         }
 
-        turn.wait().await;
         let mut ready = state.admit_or_verify(parts, transactional_id.as_ref(), valid);
         super::append_all(parts, &mut ready, true, std::slice::from_mut(state));
     }
@@ -93,6 +102,7 @@ impl PendingValidation {
 /// Validates the batches concurrently, so that they share one timeout.
 async fn validate_all(
     appends: &[(PendingAppend, Option<Arc<TopicValidator>>)],
+    threads: &Arc<Semaphore>,
 ) -> Vec<Result<(), Rejection>> {
     let mut results = Vec::with_capacity(appends.len());
     let mut tasks = JoinSet::new();
@@ -105,7 +115,7 @@ async fn validate_all(
 
         // It stays rejected if its task panics.
         results.push(Err(ErrorCode::UnknownServerError.into()));
-        let validated = validator.validate(append.batch.records.clone());
+        let validated = validator.validate(append.batch.records.clone(), threads.clone());
         tasks.spawn(async move { (index, validated.await) });
     }
 

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
+use ottla_protocol::alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use ottla_protocol::{AlterConfigsRequest, AlterConfigsResponse, ApiKey};
 use ottla_record::{BatchBuilder, Compression};
 use ottla_testkit::{NodeKind, NodeOptions, Role, free_address, wait_until};
 use ottla_types::{ErrorCode, Offset, Timestamp};
@@ -51,8 +53,20 @@ fn managed_topic_rejects_whatever_could_lose_a_schema() -> Result<()> {
         );
     }
 
-    // The log ends at offset 1, so only a base offset of 2 meets the condition.
+    let policy = AlterableConfig { name: "cleanup.policy".into(), value: Some("compact".into()) };
+    let resource = AlterConfigsResource {
+        resource_type: 2,
+        resource_name: "_schemas".into(),
+        configs: vec![policy],
+    };
+    let request = AlterConfigsRequest { resources: vec![resource], validate_only: false };
+
     let mut producer = RawProducer::connect(node.bootstrap())?;
+    producer.send_request(ApiKey::AlterConfigs, 1, &request)?;
+    let replaced: AlterConfigsResponse = producer.receive_response(1)?;
+    ensure!(replaced.responses[0].error_code == ErrorCode::PolicyViolation.code(), "{replaced:?}");
+
+    // The log ends at offset 1, so only a base offset of 2 meets the condition.
     for (base_offset, expected) in [
         (0, ErrorCode::InvalidTopicException),
         (1, ErrorCode::OffsetOutOfRange),

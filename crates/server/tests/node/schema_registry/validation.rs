@@ -5,7 +5,7 @@ use bytes::Bytes;
 use ottla_client::{Client, ClientOptions, OutgoingRecord, Producer, ProducerOptions};
 use ottla_record::{BatchBuilder, Compression, NewRecord};
 use ottla_testkit::{Node, NodeOptions, free_address, wait_until};
-use ottla_types::{ErrorCode, Timestamp};
+use ottla_types::{ErrorCode, ProducerEpoch, ProducerId, Sequence, Timestamp};
 use serde_json::json;
 
 use super::{RawProducer, TIMEOUT, avro, start};
@@ -129,7 +129,45 @@ fn counting_accepts_invalid_records() -> Result<()> {
         "",
     )?;
 
-    ensure!(metric(&node, "ottla_schema_validation_invalid_records_total")? == 151.0);
+    wait_until("the count", TIMEOUT, || {
+        metric(&node, "ottla_schema_validation_invalid_records_total").is_ok_and(|it| it == 151.0)
+    })
+}
+
+#[test]
+fn idempotent_batch_is_not_overtaken_while_the_registry_is_unavailable() -> Result<()> {
+    let (node, registry) = start(NodeOptions::default())?;
+    create_topic(&node, "t", VALUES)?;
+    create_topic(&node, "counted", &format!("{VALUES} -c ottla.schema.validation.action=count"))?;
+    node.ottla("topic create _schemas -p 2", "")?;
+
+    let value = framed(1, b"\x02");
+    let idempotent = |sequence, value: Option<&[u8]>| {
+        let first = Sequence::from_wire(sequence).unwrap();
+        let mut batch =
+            BatchBuilder::new(Compression::None).producer(ProducerId(7), ProducerEpoch(0), first);
+        batch.push_pair(Timestamp(1), Some(b"k"), value);
+        batch.build()
+    };
+    let mut producer = RawProducer::connect(node.bootstrap())?;
+    let mut produce_both = || -> Result<[i16; 2]> {
+        let first = producer.produce("t", idempotent(0, Some(&value))?)?;
+        Ok([first.error_code, producer.produce("t", idempotent(1, None)?)?.error_code])
+    };
+
+    ensure!(produce_both()? == [ErrorCode::NotEnoughReplicas.code(); 2]);
+    check(
+        &mut RawProducer::connect(node.bootstrap())?,
+        "counted",
+        batch(Compression::None, &[&value])?,
+        "",
+    )?;
+
+    node.ottla("topic delete _schemas --yes", "")?;
+    wait_until("a registration", TIMEOUT, || {
+        registry.register("t-value", &avro("R", "int")).is_ok()
+    })?;
+    ensure!(produce_both()? == [0, 0]);
     Ok(())
 }
 
