@@ -28,4 +28,4 @@ pub use record::{Record, TOPIC, UnreadableRecord};
 pub use request::{Request, RequestKind};
 pub use schema::StoredSchema;
 pub use settings::{Level, Settings};
-pub use state::{State, Stats};
+pub use state::{IdComparison, State, Stats};

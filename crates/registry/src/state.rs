@@ -3,6 +3,7 @@
 //! No query depends on the order in which entries were created, because compaction changes that order.
 
 mod replay;
+mod restore;
 mod spellings;
 mod takeover;
 mod versions;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
+pub use self::restore::IdComparison;
 use self::spellings::Spellings;
 use self::takeover::Anomalies;
 use crate::config::{Config, Mode};

@@ -3,12 +3,16 @@
 //! The object has two lines of JSON: a header with the format version and the checksum of the second line, and the
 //! [`Backup`].
 
+mod schemas;
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use ottla_record::crc32c;
 use ottla_types::TopicId;
 use serde::{Deserialize, Serialize};
+
+pub use self::schemas::{SchemasBackup, SchemasHeader, SchemasRecord};
 
 const VERSION: u32 = 1;
 const DIRECTORY: &str = "ottla-backups/";

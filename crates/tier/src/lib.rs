@@ -37,7 +37,9 @@ mod superseded;
 mod verify;
 mod view;
 
-pub use backup::{AclBackup, Backup, GroupBackup, TopicBackup};
+pub use backup::{
+    AclBackup, Backup, GroupBackup, SchemasBackup, SchemasHeader, SchemasRecord, TopicBackup,
+};
 pub use cache::{CacheLimits, CacheStats};
 pub use catalog::Catalog;
 pub use download::{Download, Downloaded};

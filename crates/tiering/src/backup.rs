@@ -1,13 +1,17 @@
-//! Saves the cluster's topics, ACLs and offsets in the bucket, for `ottla tier restore`. The leader of the first partition
-//! of `__remote_log_metadata` does it, whenever they have changed.
+//! Saves the cluster's topics, ACLs, offsets and schemas in the bucket, for `ottla tier restore`. The leader of the first
+//! partition of `__remote_log_metadata` does it, whenever they have changed.
 
 mod offsets;
+mod schemas;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_config::TopicTieringConfig;
+use bytes::Bytes;
+use ottla_client::{Client, ClientOptions, HostPort};
+use ottla_config::{RegistryConfig, TopicTieringConfig};
 use ottla_metadata::{ClusterImage, ConfigResource, TopicImage};
 use ottla_metrics::table;
 use ottla_tier::{
@@ -18,22 +22,28 @@ use ottla_types::{MonoTime, PartitionIndex, TopicPartition};
 
 use crate::context::Context;
 
-/// The longest delay until a change of a topic or an ACL is saved.
+/// The longest delay until a change of a topic, an ACL or a schema is saved.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
 pub(crate) async fn run(context: Arc<Context>) {
+    // Independently, so that neither delays the other.
+    tokio::join!(save_metadata(&context), schemas::run(&context));
+}
+
+async fn save_metadata(context: &Context) {
     let interval = context.config().backup_interval;
     let mut writer = Writer::default();
     while !interval.is_zero() {
         tokio::time::sleep(interval.min(CHECK_INTERVAL)).await;
         let image = context.node.image.load_full();
-        let key = backup_key(&context, &image);
+        let key = backup_key(context, &image);
         if key != writer.key {
             writer = Writer { key, ..Writer::default() };
         }
-        if let Err(error) = writer.update(&context, image).await {
+        if let Err(error) = writer.update(context, image).await {
             context.node.metrics.counter(&table::TIER_BACKUP_ERRORS, &[]).add(1);
             context.warn(
                 "failed to save all topics, ACLs and offsets in remote storage; will retry",
@@ -123,16 +133,41 @@ fn has_same_contents(old: &ClusterImage, new: &ClusterImage) -> bool {
 }
 
 async fn download(context: &Context, key: &str) -> Result<Backup, StoreError> {
-    match context.store.get(key, None).await {
-        Ok(object) => Ok(Backup::decode(&object).unwrap_or_else(|reason| {
-            tracing::warn!(%reason, "replacing the unreadable backup in remote storage");
-            Backup::default()
-        })),
-        Err(StoreError::NotFound(_)) => Ok(Backup::default()),
+    let Some(object) = get_if_exists(context, key, None).await? else {
+        return Ok(Backup::default());
+    };
+
+    Ok(Backup::decode(&object).unwrap_or_else(|reason| {
+        tracing::warn!(%reason, "replacing the unreadable backup in remote storage");
+        Backup::default()
+    }))
+}
+
+async fn get_if_exists(
+    context: &Context,
+    key: &str,
+    range: Option<Range<u64>>,
+) -> Result<Option<Bytes>, StoreError> {
+    match context.store.get(key, range).await {
+        Ok(object) => Ok(Some(object)),
+        Err(StoreError::NotFound(_)) => Ok(None),
         // Without the permission to list, S3 denies the download of a missing object.
-        Err(StoreError::Failed(text)) if text.starts_with("AccessDenied") => Ok(Backup::default()),
+        Err(StoreError::Failed(text)) if text.starts_with("AccessDenied") => Ok(None),
         Err(error) => Err(error),
     }
+}
+
+/// A client of this cluster, with the broker's credentials.
+fn connect(context: &Context, image: &ClusterImage) -> Result<Client, Error> {
+    let listener = context.node.config.load().listeners.inter_broker.clone();
+    let endpoint =
+        image.endpoint(context.node.id(), &listener).ok_or("this broker is not registered")?;
+
+    let mut options = ClientOptions::new(vec![HostPort::new(endpoint.host.clone(), endpoint.port)]);
+    options.api_timeout = REQUEST_TIMEOUT;
+    options.connection.client_id = format!("broker-{}-tier-backup", context.node.id());
+    context.node.outgoing.load().brokers.apply(&mut options.connection);
+    Ok(Client::new(options))
 }
 
 /// The topics and ACLs of `image`, with the offsets of `stored`.
@@ -200,6 +235,8 @@ fn describe_topic(
         .config(&ConfigResource::topic(topic.name.as_str()))
         .map(|it| (**it).clone())
         .unwrap_or_default();
+    // The copy of `_schemas` has this flag, so that no release restores it without the records.
+    saved.configs.remove(RegistryConfig::MANAGED);
     if !TopicTieringConfig::is_enabled(&saved.configs) {
         return saved;
     }

@@ -8,8 +8,8 @@ use std::ops::Range;
 
 use ottla_client::{Admin, OffsetSpec, TopicMetadata};
 use ottla_tier::{
-    Backup, Catalog, METADATA_TOPIC, ObjectStore as _, ReadError, RemoteSegment, StoreError,
-    TopicIdPartition, verify_key, verify_segment,
+    Backup, Catalog, METADATA_TOPIC, ObjectStore as _, ReadError, RemoteSegment, SchemasBackup,
+    StoreError, TopicIdPartition, verify_key, verify_segment,
 };
 use ottla_types::{Offset, PartitionIndex, TopicId};
 use serde::Serialize;
@@ -59,6 +59,8 @@ pub struct BackupSummary {
     pub acls: usize,
     /// The number of groups with offsets.
     pub groups: usize,
+    /// The number of records in the copy of `_schemas`; `None` if there is no readable copy.
+    pub schema_records: Option<usize>,
 }
 
 /// A difference between the bucket and the catalog.
@@ -266,7 +268,38 @@ async fn examine_backup(
             topics: backup.topics.len(),
             acls: backup.acls.len(),
             groups: backup.groups.len(),
+            schema_records: examine_schemas(
+                store,
+                TopicId(metadata_topic.id),
+                topics,
+                listed,
+                problems,
+            )
+            .await?,
         })),
+        Err(reason) => {
+            let detail = format!("{key}: {reason}");
+            problems.push(Problem { kind: ProblemKind::Corrupt, partition: None, detail });
+            Ok(None)
+        }
+    }
+}
+
+/// Returns the number of records in the copy of `_schemas`. Reports a corrupt copy.
+async fn examine_schemas(
+    store: &Store,
+    backup: TopicId,
+    topics: &[TopicMetadata],
+    listed: &BTreeSet<String>,
+    problems: &mut Vec<Problem>,
+) -> Result<Option<usize>, Failure> {
+    let topic = topics.iter().find(|topic| topic.name == SchemasBackup::TOPIC);
+    let key = topic.map(|it| SchemasBackup::key(&store.layout.key_prefix, backup, TopicId(it.id)));
+    let Some(key) = key.filter(|key| listed.contains(key)) else { return Ok(None) };
+
+    let object = store.bucket.get(&key, None).await.map_err(|error| store_failure(&error))?;
+    match SchemasBackup::decode(&object) {
+        Ok(copy) => Ok(Some(copy.records.len())),
         Err(reason) => {
             let detail = format!("{key}: {reason}");
             problems.push(Problem { kind: ProblemKind::Corrupt, partition: None, detail });

@@ -1,4 +1,4 @@
-//! Restores the topics, ACLs and group offsets of another cluster from its bucket.
+//! Restores the topics, ACLs, group offsets and schemas of another cluster from its bucket.
 //!
 //! Tiered topics are created read-only, and their leaders import the segments. They become writable in the last step, so
 //! a repeated command finds every unfinished topic still read-only.
@@ -10,6 +10,7 @@ mod plan;
 mod report;
 mod retention;
 mod scan;
+mod schemas;
 mod source;
 
 use ottla_cli_support::pluralize;
@@ -53,6 +54,8 @@ pub enum RestoreAction {
     ReadOnly,
     /// Creates it without records, because it was not tiered.
     CreateEmpty,
+    /// Writes the records of `_schemas` from their copy in the bucket, if there is one, and reserves ids.
+    RestoreSchemas,
     /// Leaves it alone, because it exists already.
     Skip,
 }

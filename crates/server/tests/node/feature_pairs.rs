@@ -10,6 +10,7 @@ mod power_loss;
 mod quorum;
 mod remote_deletion;
 mod replication;
+mod restored_schemas;
 mod rollbacks;
 mod saturated_disk;
 mod tiering;

@@ -9,3 +9,4 @@ mod local_log;
 mod planning;
 mod reading;
 mod scheduling;
+mod schemas_backup;

@@ -1,17 +1,15 @@
 //! Looks up the log start offsets and group offsets of the whole cluster, as a client with the broker's credentials.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use ottla_client::{Admin, Client, ClientError, ClientOptions, GroupListing, HostPort, OffsetSpec};
+use ottla_client::{Admin, ClientError, GroupListing, OffsetSpec};
 use ottla_metadata::ClusterImage;
 use ottla_tier::{Backup, GroupBackup};
 use ottla_types::{ErrorCode, Offset};
 
-use super::Error;
+use super::{Error, connect};
 use crate::context::Context;
 
-const TIMEOUT: Duration = Duration::from_secs(10);
 const TIMEOUTS_MAX: u32 = 3;
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
@@ -21,14 +19,7 @@ pub(super) async fn collect(
     image: &ClusterImage,
     backup: &mut Backup,
 ) -> Result<(), Error> {
-    let listener = context.node.config.load().listeners.inter_broker.clone();
-    let endpoint =
-        image.endpoint(context.node.id(), &listener).ok_or("this broker is not registered")?;
-    let mut options = ClientOptions::new(vec![HostPort::new(endpoint.host.clone(), endpoint.port)]);
-    options.api_timeout = TIMEOUT;
-    options.connection.client_id = format!("broker-{}-tier-backup", context.node.id());
-    context.node.outgoing.load().brokers.apply(&mut options.connection);
-    let admin = Admin::new(Client::new(options));
+    let admin = Admin::new(connect(context, image)?);
     let log_starts = collect_log_starts(&admin, image, backup).await;
     collect_groups(&admin, context, backup).await.and(log_starts)
 }

@@ -38,6 +38,10 @@ pub(super) async fn run(
     }
 
     create_topics(admin, plan, false).await?;
+    if let Some(schemas) = &plan.schemas {
+        schemas.apply(admin).await?;
+    }
+
     let (topics, imported_ends) = wait_for_imports(admin, plan, reporter).await?;
     for topic in plan.topics.iter().filter(|it| it.is_imported()) {
         move_log_starts(admin, topic, &imported_ends).await?;

@@ -10,7 +10,7 @@ use crate::tier::Store;
 use crate::tier::offsets::{EARLIEST_LOCAL, Offsets};
 use crate::{Exit, Failure, Reporter};
 
-async fn overrides(admin: &Admin, topic: &str) -> Result<RawConfigs, Failure> {
+pub(super) async fn overrides(admin: &Admin, topic: &str) -> Result<RawConfigs, Failure> {
     let configs = admin
         .describe_configs(&ConfigResource::new(ResourceType::Topic, topic), None, false)
         .await?;

@@ -9,12 +9,13 @@ use ottla_config::{RawConfigs, TopicTieringConfig};
 use ottla_tier::{Backup, Catalog, GroupBackup, Import, TopicBackup};
 use ottla_types::{Offset, PartitionIndex};
 
+use super::schemas::SchemasPlan;
 use super::source::Source;
 use super::{RestoreAction, RestoreOptions, acls, existing, retention, scan};
 use crate::tier::Store;
 use crate::{Failure, Reporter};
 
-/// A read-only topic that an earlier command has created.
+/// A read-only topic that an earlier command has created, or a `_schemas` that lacks records.
 pub(super) struct Unfinished {
     pub(super) partitions: u32,
     pub(super) configs: RawConfigs,
@@ -61,6 +62,7 @@ pub(super) struct Plan {
     pub(super) topics: Vec<TopicPlan>,
     pub(super) acls: Vec<Acl>,
     pub(super) groups: BTreeMap<String, GroupBackup>,
+    pub(super) schemas: Option<SchemasPlan>,
 }
 
 impl Plan {
@@ -109,6 +111,10 @@ impl Plan {
             topics.push(topic);
         }
 
+        let schemas =
+            SchemasPlan::new(admin, store, &source.schemas, &mut topics, existing, reporter)
+                .await?;
+
         if options.topics.is_empty() && !options.read_only {
             existing::warn_of_read_only(admin, unmatched.into_values(), reporter).await?;
         }
@@ -118,7 +124,7 @@ impl Plan {
         } else {
             acls::select(admin, backup, &topics, options, reporter).await?
         };
-        Ok(Self { groups: select_groups(backup, &topics), topics, acls })
+        Ok(Self { groups: select_groups(backup, &topics), topics, acls, schemas })
     }
 }
 
@@ -134,11 +140,13 @@ fn action_for_new_topic(saved: &TopicBackup, options: &RestoreOptions) -> Restor
 
 fn select_groups(backup: &Backup, topics: &[TopicPlan]) -> BTreeMap<String, GroupBackup> {
     // An interrupted restore may have created the untiered topics, but not yet committed their offsets.
-    let is_unfinished = topics.iter().any(|it| it.action == RestoreAction::Restore);
+    let is_unfinished = topics
+        .iter()
+        .any(|it| matches!(it.action, RestoreAction::Restore | RestoreAction::RestoreSchemas));
     let takes_offsets = |topic: &TopicPlan, saved: &TopicBackup| match topic.action {
         RestoreAction::Restore | RestoreAction::CreateEmpty => true,
         RestoreAction::Skip => is_unfinished && saved.directories.is_empty(),
-        RestoreAction::ReadOnly => false,
+        RestoreAction::ReadOnly | RestoreAction::RestoreSchemas => false,
     };
     let selected = topics
         .iter()

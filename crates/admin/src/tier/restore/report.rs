@@ -16,6 +16,8 @@ pub struct RestoreReport {
     pub acls: usize,
     /// The number of groups whose offsets are restored.
     pub groups: usize,
+    /// Whether `_schemas` is restored from a copy.
+    pub has_schemas: bool,
 }
 
 /// One topic of a [`RestoreReport`].
@@ -49,6 +51,12 @@ impl RestoreReport {
             }
         });
 
-        Self { dry_run, topics: topics.collect(), acls: plan.acls.len(), groups: plan.groups.len() }
+        Self {
+            dry_run,
+            topics: topics.collect(),
+            acls: plan.acls.len(),
+            groups: plan.groups.len(),
+            has_schemas: plan.schemas.as_ref().is_some_and(|it| it.has_copy),
+        }
     }
 }

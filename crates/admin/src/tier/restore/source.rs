@@ -9,6 +9,7 @@ use ottla_tier::{
 use ottla_types::{PartitionIndex, TopicId, TopicName};
 
 use super::RestoreOptions;
+use super::schemas::SchemasSource;
 use crate::text::format_time;
 use crate::tier::{Store, store_failure};
 use crate::{Exit, Failure, Reporter};
@@ -55,6 +56,7 @@ pub(super) struct Source {
     /// Has only the selected topics.
     pub(super) backup: Backup,
     pub(super) listing: Listing,
+    pub(super) schemas: SchemasSource,
 }
 
 /// The directory of a topic in the bucket.
@@ -97,7 +99,10 @@ impl Source {
         let backups = keys.iter().filter_map(|key| Some((Backup::parse_key(&prefix, key)?, key)));
         let (own_backups, backups): (Vec<_>, Vec<_>) =
             backups.partition(|(id, _)| own.contains(id));
-        let mut backup = choose_backup(store, &backups, options.backup.as_deref()).await?;
+        let chosen = choose_backup(store, &backups, options.backup.as_deref()).await?;
+        let schemas = chosen.as_ref().map(|(id, it)| SchemasSource::find(*id, it, &prefix, keys));
+
+        let mut backup = chosen.map(|(_, backup)| backup);
         if let Some(backup) = &mut backup {
             for (name, topic) in &mut backup.topics {
                 rebase(name, topic, &prefix);
@@ -120,7 +125,7 @@ impl Source {
             select_topics(backup, &not_in_backup, &prefix, manifests, &options.topics, reporter)?;
         reject_own_objects(&backup, own)?;
 
-        let mut source = Self { backup, listing };
+        let mut source = Self { backup, listing, schemas: schemas.unwrap_or_default() };
         source.complete(store, requested_prefix, options, reporter).await?;
         Ok(source)
     }
@@ -243,11 +248,11 @@ async fn choose_backup(
     store: &Store,
     backups: &[(TopicId, &String)],
     wanted: Option<&str>,
-) -> Result<Option<Backup>, Failure> {
+) -> Result<Option<(TopicId, Backup)>, Failure> {
     let is_wanted = |id: &TopicId| wanted.is_none_or(|wanted| wanted == id.to_string());
     let matching: Vec<_> = backups.iter().copied().filter(|(id, _)| is_wanted(id)).collect();
-    if let [(_, key)] = matching.as_slice() {
-        return read_backup(store, key).await.map(Some);
+    if let [(id, key)] = matching.as_slice() {
+        return Ok(Some((*id, read_backup(store, key).await?)));
     }
 
     let failure = match wanted {

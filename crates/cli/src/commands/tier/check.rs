@@ -48,6 +48,10 @@ impl Render for CheckReport {
                 )
             },
         ));
+
+        if let Some(records) = self.backup.as_ref().and_then(|it| it.schema_records) {
+            text.line(format!("Its copy of _schemas has {}.", pluralize(records, "record")));
+        }
     }
 }
 

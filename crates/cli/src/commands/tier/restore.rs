@@ -71,6 +71,8 @@ impl Render for RestoreReport {
                 RestoreAction::Restore => "writable",
                 RestoreAction::ReadOnly => "read-only",
                 RestoreAction::CreateEmpty => "empty; it was not tiered",
+                RestoreAction::RestoreSchemas if self.has_schemas => "from its copy in the backup",
+                RestoreAction::RestoreSchemas => "no schemas; the backup has no copy",
                 RestoreAction::Skip => "exists already",
             };
             table.row([
