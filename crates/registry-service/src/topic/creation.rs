@@ -44,6 +44,12 @@ impl SchemasTopic {
                      ottla.schema.registry.replication.factor"
                 ));
             }
+            (ErrorCode::InvalidConfig, message) if message.contains(RegistryConfig::MANAGED) => {
+                return Err(format!(
+                    "failed to create {TOPIC}, because the active controller runs Kafka or an older release of Ottla; \
+                     finish the migration or upgrade first: {message}"
+                ));
+            }
             (code, message) => return Err(format!("failed to create {TOPIC}: {code}: {message}")),
         }
         Ok(())
