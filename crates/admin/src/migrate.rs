@@ -12,6 +12,7 @@ mod obstacles;
 mod plan;
 mod rehearse;
 mod replace;
+mod schemas;
 mod state;
 mod status;
 

@@ -4,6 +4,7 @@ use ottla_config::{Input, NoLookup, Notice, load, table, validate_topic_config};
 
 use super::inventory::{Configs, Inventory, TopicReport};
 use super::obstacles::{Kind, Obstacles, Severity};
+use super::schemas;
 
 const REJECTED: Kind = Kind {
     problem: "config_rejected",
@@ -233,6 +234,7 @@ pub(super) fn check_ottla_topic(topic: &TopicReport, found: &mut Obstacles) {
             "ottla.tier.source" => {
                 (RESTORED_TOPIC, "Kafka cannot serve restored or read-only topics".to_owned())
             }
+            _ if schemas::is_reported(topic, key) => continue,
             _ => (TOPIC_NOT_IN_KAFKA, format!("Kafka ignores the topic config {key}")),
         };
         found.add(kind, detail, Some(topic.name.clone()));

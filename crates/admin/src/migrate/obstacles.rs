@@ -5,8 +5,8 @@ use ottla_metadata::features::{self, Feature, METADATA_VERSION, MetadataVersion}
 use ottla_types::NodeId;
 use serde::Serialize;
 
-use super::configs;
 use super::inventory::{FeatureRanges, Inventory, Software};
+use super::{configs, schemas};
 use crate::cluster::format_level;
 use crate::text::{abbreviate_list, format_bytes};
 
@@ -185,6 +185,7 @@ pub(super) fn to_ottla(inventory: &Inventory) -> Vec<Obstacle> {
     }
 
     inventory.topics.iter().for_each(|topic| configs::check_kafka_topic(topic, &mut found));
+    schemas::check_way_to_ottla(inventory, &mut found);
     found.into_sorted()
 }
 
@@ -219,6 +220,7 @@ pub(super) fn to_kafka(inventory: &Inventory, kafka: Option<&FeatureRanges>) -> 
 
     configs::check_restored_topics(inventory, &mut found);
     inventory.topics.iter().for_each(|topic| configs::check_ottla_topic(topic, &mut found));
+    schemas::check_way_to_kafka(inventory, &mut found);
     found.into_sorted()
 }
 
@@ -312,6 +314,7 @@ pub(super) fn lower_for_repair(
         if it.problem == UNREACHABLE.problem && allows_outages
             || it.problem == DISK_FULL.problem && allows_full_disks
             || it.problem == REDIRECTED_MOVE.problem
+            || it.problem == schemas::MANAGED_REGISTRY.problem
         {
             it.severity = Severity::Warning;
         }

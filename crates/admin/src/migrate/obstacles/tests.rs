@@ -170,3 +170,38 @@ fn way_back_is_blocked_by_what_kafka_lacks() {
         assert_eq!(check(&cluster("Xxx", Software::Ottla, config), "4.3"), [problem]);
     }
 }
+
+#[test]
+fn schemas_topic_and_validation_are_named_in_both_directions() {
+    let managed = ("_schemas", "ottla.schema.registry.managed=true");
+    let external = ("_schemas", "cleanup.policy=compact");
+    let confluent = (
+        "t",
+        "confluent.key.schema.validation=false confluent.value.schema.validation=true \
+         confluent.value.subject.name.strategy=io.confluent.kafka.serializers.subject.RecordNameStrategy",
+    );
+    let counting =
+        ("t", "redpanda.key.schema.id.validation=true ottla.schema.validation.action=count");
+    let validation = "schema_validation_not_in_kafka";
+
+    for (topics, there, back) in [
+        (&[external][..], &["external_schema_registry"][..], &[][..]),
+        (&[external, confluent], &["external_schema_registry"], &[validation]),
+        (&[confluent], &["schema_validation_without_schemas"], &[validation]),
+        (&[counting], &[], &[validation]),
+        (&[counting, managed], &[], &["schema_registry_managed", validation]),
+    ] {
+        let inventory = |software| {
+            let topics = topics.iter().map(|(name, overrides)| TopicReport {
+                name: (*name).to_owned(),
+                overrides: configs(overrides),
+                ..TopicReport::default()
+            });
+            Inventory { topics: topics.collect(), ..cluster("Xxx", software, "") }
+        };
+
+        assert_eq!(problems(&to_ottla(&inventory(Software::Kafka))), there, "{topics:?}");
+        let found = to_kafka(&inventory(Software::Ottla), Some(&release("4.3")));
+        assert_eq!(problems(&found), back, "{topics:?}");
+    }
+}
