@@ -43,6 +43,8 @@ pub(super) struct PendingBatch {
     offset: Offset,
     records: Vec<Record>,
     is_committed: bool,
+    /// Whether the replay has started over, so that compaction may have removed the batch before it was compared.
+    is_untracked: bool,
 }
 
 /// Why one Produce request has failed.
@@ -80,8 +82,12 @@ impl SchemasTopic {
     ) -> Result<Appended, AppendError> {
         let batch = self.build_batch(snapshot.end, &records)?;
 
-        *self.pending.lock() =
-            Some(PendingBatch { offset: snapshot.end, records, is_committed: false });
+        *self.pending.lock() = Some(PendingBatch {
+            offset: snapshot.end,
+            records,
+            is_committed: false,
+            is_untracked: false,
+        });
         let result = self.send_until_decided(snapshot, batch, deadline).await;
         *self.pending.lock() = None;
         result
@@ -96,6 +102,23 @@ impl SchemasTopic {
         let sent = pending.records.iter().map(|it| (Some(it.key.as_slice()), it.value.as_deref()));
         pending.is_committed =
             sent.eq(found.iter().map(|it| (it.key.as_deref(), it.value.as_deref())));
+    }
+
+    pub(super) fn lose_track_of_pending(&self) {
+        if let Some(pending) = self.pending.lock().as_mut() {
+            pending.is_untracked = true;
+        }
+    }
+
+    /// The fate of the pending batch, once the replay has passed its offset.
+    fn pending_outcome(&self, is_in_doubt: bool) -> Result<Appended, AppendError> {
+        match self.pending.lock().as_ref() {
+            Some(pending) if pending.is_committed => Ok(Appended::Committed),
+            Some(pending) if pending.is_untracked && is_in_doubt => Err(AppendError::TimedOut(
+                format!("{TOPIC} was compacted before this broker could read the result"),
+            )),
+            _ => Ok(Appended::Preempted),
+        }
     }
 
     fn build_batch(&self, expected_end: Offset, records: &[Record]) -> Result<Bytes, AppendError> {
@@ -147,8 +170,7 @@ impl SchemasTopic {
                 .await
                 .is_ok()
             {
-                let is_committed = self.pending.lock().as_ref().is_some_and(|it| it.is_committed);
-                return Ok(if is_committed { Appended::Committed } else { Appended::Preempted });
+                return self.pending_outcome(is_in_doubt);
             }
 
             let is_handed_back = !is_managed(&self.node.image.load());

@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_codec::Str;
-use ottla_metadata::ConfigResource;
 use ottla_node_context::{BrokerLink, BrokerPhase, send_downgraded};
 use ottla_protocol::FetchRequest;
 use ottla_protocol::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::fetch_response::PartitionData;
 use ottla_record::{Batch, BatchError, Batches, DecompressLimits, Record};
 use ottla_registry::TOPIC;
-use ottla_types::{ErrorCode, LeaderEpoch, MonoTime, NodeId, Offset, TopicId};
+use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicId};
 
 use super::log_end::EARLIEST;
 use super::{Leader, SchemasTopic, Snapshot, describe_error, error_code};
@@ -28,8 +27,6 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const WARNING_DELAY: Duration = Duration::from_secs(10);
 /// Unreadable records beyond this number are only counted.
 const LOGGED_RECORDS_MAX: usize = 20;
-/// Shorter gaps between fetches never restart the replay, whatever `delete.retention.ms` is.
-const GAP_TOLERATED: Duration = Duration::from_secs(30);
 
 pub(crate) async fn replay(context: Arc<Context>) {
     let topic = &context.topic;
@@ -67,20 +64,12 @@ struct Replay<'a> {
     snapshot: Snapshot,
     /// The leader epoch of the last batch, with which a leader detects that its log has diverged.
     last_epoch: Option<LeaderEpoch>,
-    /// When the last fetch that reached the high watermark was sent.
-    caught_up_at: MonoTime,
     link: Option<(NodeId, BrokerLink)>,
 }
 
 impl<'a> Replay<'a> {
     fn new(topic: &'a SchemasTopic) -> Self {
-        Self {
-            topic,
-            snapshot: Snapshot::default(),
-            last_epoch: None,
-            caught_up_at: MonoTime::ZERO,
-            link: None,
-        }
+        Self { topic, snapshot: Snapshot::default(), last_epoch: None, link: None }
     }
 
     /// Applies one response, or waits for a change of the leader.
@@ -100,7 +89,6 @@ impl<'a> Replay<'a> {
             return Ok(());
         };
 
-        let sent_at = topic.node.clock.now();
         let data = tokio::select! {
             biased;
             data = self.fetch(leader) => data?,
@@ -110,7 +98,7 @@ impl<'a> Replay<'a> {
                 return Ok(());
             }
         };
-        self.handle_response(leader, data, sent_at).await
+        self.handle_response(leader, data).await
     }
 
     /// Discards the state if the topic is new, or was deleted or recreated.
@@ -171,12 +159,7 @@ impl<'a> Replay<'a> {
         data.ok_or_else(|| describe_error(leader, code))
     }
 
-    async fn handle_response(
-        &mut self,
-        leader: Leader,
-        data: PartitionData,
-        sent_at: MonoTime,
-    ) -> Result<(), String> {
+    async fn handle_response(&mut self, leader: Leader, data: PartitionData) -> Result<(), String> {
         let code = error_code(data.error_code);
         if code == ErrorCode::OffsetOutOfRange || data.diverging_epoch.end_offset >= 0 {
             if self.last_epoch.is_some() {
@@ -190,16 +173,16 @@ impl<'a> Replay<'a> {
         if code != ErrorCode::None {
             return Err(describe_error(leader, code));
         }
-        if self.may_have_missed_tombstones() {
-            return self.restart(leader).await;
-        }
 
         let start = self.snapshot.end;
         let records = data.records.and_then(|it| it.as_bytes().cloned()).unwrap_or_default();
+        // Compaction has overtaken the replay, and may have removed tombstones for entries of this state.
+        if self.snapshot.is_loaded && skips_offsets(records.clone(), start) {
+            return self.restart(leader).await;
+        }
         self.apply_batches(records)?;
 
         if self.snapshot.end.to_wire() >= data.high_watermark {
-            self.caught_up_at = sent_at;
             self.publish();
         } else if self.snapshot.end == start {
             return Err(format!(
@@ -210,21 +193,9 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// Whether compaction may have removed tombstones that were written after the last fetch.
-    fn may_have_missed_tombstones(&self) -> bool {
-        let node = &self.topic.node;
-        let gap = node.clock.now().since(self.caught_up_at);
-        if !self.snapshot.is_loaded || gap <= GAP_TOLERATED {
-            return false;
-        }
-
-        let overrides = node.image.load().config(&ConfigResource::topic(TOPIC)).cloned();
-        let (config, _) = node.layers.load().topic_config(&overrides.unwrap_or_default());
-        gap > config.tombstone_retention
-    }
-
     /// Starts over at the log start offset. Meanwhile, the old state still serves the ids that it knows.
     async fn restart(&mut self, leader: Leader) -> Result<(), String> {
+        self.topic.lose_track_of_pending();
         self.topic
             .publish(Snapshot { is_loaded: false, ..Snapshot::clone(&self.topic.snapshot()) });
         self.snapshot = Snapshot { topic: Some(leader.topic), ..Snapshot::default() };
@@ -292,4 +263,15 @@ impl<'a> Replay<'a> {
             self.topic.publish(self.snapshot.clone());
         }
     }
+}
+
+/// Whether the batches lack a record between `start` and their end.
+fn skips_offsets(bytes: Bytes, start: Offset) -> bool {
+    let mut next = start;
+
+    Batches::new(bytes).map_while(Result::ok).any(|batch| {
+        let header = batch.header();
+        let expected = std::mem::replace(&mut next, header.next_offset());
+        header.base_offset > expected || header.record_count <= header.last_offset_delta
+    })
 }
