@@ -4,6 +4,7 @@
 
 mod feature_pairs;
 mod groups;
+mod registry;
 mod replication;
 mod search;
 mod table;
@@ -31,13 +32,14 @@ pub(super) enum Harness {
 }
 
 /// The titles are the headings of docs/internals/testing/mutants.md.
-const AREAS: [(&str, &[StorageMutant]); 6] = [
+const AREAS: [(&str, &[StorageMutant]); 7] = [
     ("Between features", feature_pairs::MUTANTS),
     ("Log directories", &table::MUTANTS),
     ("Tiered storage", tiering::MUTANTS),
     ("Protocols: replication", replication::MUTANTS),
     ("Protocols: transactions", transactions::MUTANTS),
     ("Protocols: groups", groups::MUTANTS),
+    ("Schema registry", registry::MUTANTS),
 ];
 
 /// The bugs whose name or area contains the text.
@@ -150,6 +152,8 @@ mod tests {
             .flat_map(|name| std::fs::read_dir(tests.join(name)).unwrap())
             .map(|entry| entry.unwrap().path());
         let source = String::from_iter(files.map(|path| std::fs::read_to_string(path).unwrap()));
+        let registry = tests.with_file_name("faults/combined/run/registry/scenarios.rs");
+        let source = source + &std::fs::read_to_string(registry).unwrap();
 
         for mutant in mutants("") {
             match mutant.detector {
@@ -158,7 +162,7 @@ mod tests {
                 }
                 Detector::Scenario(test) => {
                     let (_, body) = source.split_once(&format!("fn {test}()")).expect(test);
-                    assert!(body.lines().take(3).any(|line| line.contains("simulated!")), "{test}");
+                    assert!(body.lines().take(3).any(|line| line.contains("simulate")), "{test}");
                 }
             }
         }

@@ -54,8 +54,11 @@ impl Search<'_> {
     /// Fails unless the test fails with the bug, and passes without it.
     pub(super) fn check_scenario(&self, test: &str, switches: &str) -> Result<String> {
         let passes = |switches: &str| {
-            let output =
-                self.cargo_test(&["node"]).arg(test).env(SWITCHES_VARIABLE, switches).output();
+            let output = self
+                .cargo_test(&["faults", "node"])
+                .arg(test)
+                .env(SWITCHES_VARIABLE, switches)
+                .output();
             output.map(|output| output.status.success())
         };
 

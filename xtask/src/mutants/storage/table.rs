@@ -22,7 +22,7 @@ pub(crate) struct StorageMutant {
 pub(crate) enum Detector {
     /// Random runs with these options of `cargo xtask sim`.
     Plan(&'static str),
-    /// The name of a test in `crates/server/tests/node`.
+    /// The name of a test in `crates/server/tests/node` or `faults`.
     Scenario(&'static str),
 }
 

@@ -35,6 +35,8 @@ const PAYLOAD_POOL_BYTES: usize = 1 << 20;
 pub(super) struct Context {
     pub(super) plan: Plan,
     pub(super) brokers: BTreeMap<NodeId, HostPort>,
+    /// The addresses of the schema registries, if the plan has them.
+    pub(super) registries: BTreeMap<NodeId, String>,
     pub(super) connection: ConnectionOptions,
     pub(super) log_dirs: BTreeMap<NodeId, Vec<PathBuf>>,
     /// Random bytes. Record values are slices of this buffer, so the checker can keep every value without copying it.
@@ -77,6 +79,7 @@ impl Context {
             connection,
             plan: plan.clone(),
             brokers: nodes.addresses(),
+            registries: nodes.registries.clone(),
             log_dirs: plan.broker_ids().into_iter().map(|id| (id, nodes.log_dirs(id))).collect(),
             payload_pool: Random::new(plan.seed).bytes(PAYLOAD_POOL_BYTES).into(),
             initial_topic_ids: OnceLock::new(),

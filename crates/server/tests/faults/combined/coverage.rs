@@ -34,7 +34,7 @@ const RARE_STATES: &[(&str, &str)] = &[
 ];
 
 /// The counters of features that would check nothing if all their attempts failed.
-const REQUIRED_COUNTERS: [&str; 17] = [
+const REQUIRED_COUNTERS: [&str; 20] = [
     "dead_letters",
     "records_imported",
     "offline_moves",
@@ -50,6 +50,9 @@ const REQUIRED_COUNTERS: [&str; 17] = [
     "corrupted_segments",
     "offsets_committed",
     "records_restored",
+    "schemas_hard_deleted",
+    "records_validated",
+    "invalid_records",
     "single_faults_survived",
     "streams_tasks_assigned",
 ];

@@ -136,6 +136,11 @@ fn simulated_procedures_on_a_secured_node_break_no_guarantee() -> Result<()> {
     simulate((1, 0), "tls,sasl,share-consumers,streams-groups,quorum-recovery,tier-restore,kill")
 }
 
+#[test]
+fn simulated_faults_of_the_schema_registry_break_no_guarantee() -> Result<()> {
+    simulate((3, 0), "schema-registry,reassignments,kill,network-partition")
+}
+
 /// Runs one phase with these numbers of brokers and dedicated controllers.
 fn simulate(shape: (u32, u32), features: &str) -> Result<()> {
     if ottla_sim_os::skip_if_unsupported() {

@@ -38,6 +38,8 @@ pub(super) struct Nodes {
     /// The disks that return I/O errors.
     failing_disks: BTreeSet<(NodeId, usize)>,
     pub(super) is_simulated: bool,
+    /// The listeners of the schema registries, if the plan has them.
+    pub(super) registries: BTreeMap<NodeId, String>,
     pub(super) store: Store,
     pub(super) security: ClusterSecurity,
     /// Whether the configs have `controller.quorum.bootstrap.servers` instead of the voters.
@@ -71,6 +73,7 @@ impl Nodes {
             checked_log_lens: BTreeMap::new(),
             failing_disks: BTreeSet::new(),
             is_simulated: plan.is_simulated(),
+            registries: setup::allocate_registries(plan)?,
             store: Store::create(plan, dir.path())?,
             security: ClusterSecurity::create(plan, dir.path())?,
             has_dynamic_quorum: false,

@@ -17,10 +17,10 @@ use super::feature::{self, Feature, Features};
 use super::imports;
 use super::options::Options;
 use super::schedule::{self, Phase};
-use super::workload::{admin, exactly_once};
+use super::workload::{admin, exactly_once, registry};
 pub(super) use configs::DYNAMIC_BROKER_CONFIGS;
 use configs::{TUNABLE_CONFIGS, draw_broker_configs};
-use selection::{draw_features, focus_of, suits_focus};
+use selection::{draw_features, draws_registry, focus_of, suits_focus};
 
 /// The cluster sizes to draw from, as (brokers, dedicated controllers). A single broker is drawn most often, because
 /// replication hides corruption.
@@ -39,13 +39,15 @@ const SCALING_SHAPES: [(u32, u32); 2] = [(6, 1), (6, 3)];
 pub(super) const TOPICS: [&str; 4] = ["orders", "accounts", "events", "sessions"];
 
 /// The topics whose records the checker does not track. A run has only those that its features need.
-pub(super) const AUXILIARY_TOPICS: [&str; 6] = [
+pub(super) const AUXILIARY_TOPICS: [&str; 8] = [
     "__consumer_offsets",
     "__share_group_state",
     "__transaction_state",
     admin::TIER_METADATA_TOPIC,
     exactly_once::TOPIC,
     imports::TOPIC,
+    registry::TOPIC,
+    registry::validated::TOPIC,
 ];
 
 /// `log.initial.task.delay.ms` in the first phase, with `delayed-retention`. A full disk would end a delay of 30 s or less.
@@ -161,6 +163,10 @@ impl Plan {
         if options.is_simulated {
             plan.file_system = FileSystem::Simulated;
             plan.slowdown = *random.choose(&[12, 30, 30, 80]);
+        }
+
+        if draws_registry(seed, options, &plan.features) {
+            plan.features.insert(Feature::SchemaRegistry);
         }
 
         // Otherwise two brokers would commit nothing while one is down.
@@ -370,6 +376,18 @@ mod tests {
         let all = plans(&options, MountSupport::ALL);
         assert_eq!(all, plans(&options, MountSupport::ALL));
         assert!(Feature::all().all(|feature| all.iter().any(|plan| plan.has(feature))));
+    }
+
+    #[test]
+    fn registry_changes_nothing_else_in_a_plan() {
+        let with = Options { is_simulated: true, ..Options::default() };
+        let without = Options { without: [Feature::SchemaRegistry].into(), ..with.clone() };
+        let others = plans(&without, MountSupport::ALL);
+
+        for (mut plan, other) in plans(&with, MountSupport::ALL).into_iter().zip(others) {
+            plan.features.remove(&Feature::SchemaRegistry);
+            assert_eq!(plan.to_string(), other.to_string());
+        }
     }
 
     #[test]

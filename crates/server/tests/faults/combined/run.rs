@@ -8,6 +8,7 @@ mod coordinators;
 mod final_checks;
 mod full_disk;
 mod procedures;
+mod registry;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -99,6 +100,7 @@ impl Run {
             phase.procedure.iter().try_for_each(|procedure| self.prepare(*procedure))?;
             assignments = self.run_phase(phase)?;
             self.check_coordinators()?;
+            self.check_registry()?;
 
             if let Some(procedure) = phase.procedure {
                 self.perform(procedure)?;
@@ -160,7 +162,7 @@ impl Run {
                 })?;
             }
         }
-        Ok(())
+        self.set_up_registry()
     }
 
     fn start(&mut self, nodes: &[NodeId]) -> Result<()> {

@@ -13,6 +13,9 @@ use super::plan::Plan;
 /// The argument of `ottla storage format --add-scram`.
 pub(super) const BROKER_CREDENTIAL: &str = "SCRAM-SHA-256=[name=node,password=secret]";
 
+/// The HTTP header value for `workload:secret`.
+pub(super) const WORKLOAD_AUTHORIZATION: &str = "Basic d29ya2xvYWQ6c2VjcmV0";
+
 /// The commands that authorize the workload.
 pub(super) const GRANTS: [&str; 4] = [
     "acl grant workload all --cluster",

@@ -33,6 +33,16 @@ pub(super) enum ViolationKind {
     LostOffsetCommit,
     /// The confirmed creation or deletion of a config or a group was undone.
     LostUpdate,
+    /// A schema id names two schemas, or a version does although it was not deleted permanently.
+    ReusedSchemaId,
+    /// A subject has two live schemas that are incompatible.
+    IncompatibleSchemas,
+    /// The registry denies a schema that it has acknowledged or served, or has undone a deletion.
+    LostSchema,
+    /// The registry has a schema that was never sent, or whose registration has changed nothing.
+    PhantomSchema,
+    /// Confluent's registry cannot read a record of `_schemas`.
+    UnreadableSchemaRecord,
     /// Two members of a streams group own the same active task.
     SharedTask,
     /// A share group never received a committed record.

@@ -8,6 +8,7 @@ mod epochs;
 mod missing;
 mod offsets;
 mod record;
+pub(super) mod registry;
 mod share;
 mod tests;
 
@@ -39,6 +40,8 @@ pub(super) struct Checker {
     pub(super) rejections: BTreeSet<(PartitionIndex, Offset)>,
     /// The records that a member has tried to accept.
     pub(super) attempted_acceptances: BTreeSet<(PartitionIndex, Offset)>,
+    pub(super) registry: registry::RegistryHistory,
+    pub(super) validated: registry::ValidatedRecords,
     /// No broker applies retention before this time.
     pub(super) retention_start: Option<Timestamp>,
     records: Vec<SentRecord>,

@@ -103,6 +103,10 @@ impl Nodes {
         if plan.has(Feature::CorruptSegment) {
             text += "ottla.scrub.interval.ms=4000\n";
         }
+        if let Some(address) = self.registries.get(&node) {
+            writeln!(text, "ottla.schema.registry.listener={address}")?;
+            writeln!(text, "ottla.schema.registry.replication.factor={}", plan.brokers.min(3))?;
+        }
 
         let log_dirs =
             Vec::from_iter(self.log_dirs(node).iter().map(|it| it.display().to_string()));
@@ -183,6 +187,14 @@ impl Nodes {
         ))
         .map(drop)
     }
+}
+
+pub(super) fn allocate_registries(plan: &Plan) -> Result<BTreeMap<NodeId, String>> {
+    if !plan.has(Feature::SchemaRegistry) {
+        return Ok(BTreeMap::new());
+    }
+
+    plan.broker_ids().into_iter().map(|id| Ok((id, ottla_testkit::free_address()?))).collect()
 }
 
 pub(super) fn read_property(config: &Path, key: &str) -> Result<String> {

@@ -110,7 +110,9 @@ pub(super) fn draw_features(
     }
 
     let operation_rarity = *random.choose(&[2, 3, 6]);
-    let drawn = Feature::all().filter(|feature| random.once_in(rarity(*feature, operation_rarity)));
+    let drawn = Feature::all()
+        .filter(|feature| *feature != Feature::SchemaRegistry)
+        .filter(|feature| random.once_in(rarity(*feature, operation_rarity)));
     let mut features: Features = drawn.filter(is_allowed).collect();
 
     // One feature of such a class rules out untiered topics, single replicas or `os` durability.
@@ -193,6 +195,14 @@ pub(super) fn draw_features(
         features.remove(&Feature::MinIsrChanges);
     }
     features
+}
+
+/// Whether a plan gets `schema-registry`. It has its own random stream, so that it changes nothing else in the plan.
+pub(super) fn draws_registry(seed: u64, options: &Options, features: &Features) -> bool {
+    options.only.is_none()
+        && !options.excludes(Feature::SchemaRegistry)
+        && !features.contains(&Feature::Tls)
+        && Random::new(seed.rotate_left(32)).once_in(4)
 }
 
 /// A feature is drawn once in this many plans.

@@ -33,6 +33,11 @@ pub(super) fn validate(options: &Options, shape: (u32, u32)) -> Result<()> {
         );
     }
 
+    ensure!(
+        !only.contains(&Feature::SchemaRegistry) || !only.contains(&Feature::Tls),
+        "schema-registry excludes tls, because its test client speaks only plain HTTP"
+    );
+
     if options.scales {
         ensure!(
             6 <= shape.0 && 0 < shape.1,
@@ -56,6 +61,7 @@ pub(super) fn validate(options: &Options, shape: (u32, u32)) -> Result<()> {
 fn ineffective_selections_are_rejected_by_name() {
     for (only, without, expected) in [
         ("dead-letters", "", "dead-letters needs share-consumers"),
+        ("schema-registry,tls", "", "schema-registry excludes tls"),
         ("kill", "kill", "--only has kill"),
         ("store-outage", "tiered-storage", "--only has store-outage"),
         ("lost-partition", "", "lost-partition needs more nodes"),

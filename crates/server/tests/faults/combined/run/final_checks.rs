@@ -26,6 +26,7 @@ impl Run {
         let context = self.context.clone();
 
         // A restart or an election would hide stalls and leaks.
+        self.check_registry()?;
         self.await_tiering()?;
         if context.plan.has(Feature::FinalCleanup) {
             self.await_cleanup(&assignments)?;
@@ -42,6 +43,7 @@ impl Run {
             self.crash_all_nodes()?;
             assignments = self.recover()?;
         }
+        self.replay_compacted_schemas()?;
         self.forbid_losses();
         self.check_coordinators()?;
 
@@ -182,6 +184,7 @@ impl Run {
             self.retry("reading all partitions", async || recovery::verify_all(&context).await)?;
 
             self.check_coordinators()?;
+            self.check_registry()?;
             if context.plan.has(Feature::ReadOnlyTopic) {
                 self.await_tiering()?;
             }

@@ -14,7 +14,7 @@ use ottla_protocol::{
 use ottla_testkit::Random;
 use ottla_types::{ErrorCode, Offset};
 
-use super::pacing_interval;
+use super::{pacing_interval, registry};
 use crate::combined::broker_client::{
     Assignment, BROKER_TIMEOUT_MS, BrokerClient, assignments, error_code,
 };
@@ -230,6 +230,7 @@ impl Operator {
 
     async fn movable_partitions(&self, client: &mut BrokerClient) -> Result<Vec<Assignment>> {
         let mut topics = TOPICS.to_vec();
+        topics.extend([registry::TOPIC, registry::validated::TOPIC]);
         if self.context.plan.has(Feature::InternalTopicMoves) {
             topics.extend(AUXILIARY_TOPICS);
         }

@@ -10,6 +10,7 @@ pub(super) mod exactly_once;
 pub(super) mod group_churn;
 pub(super) mod groups;
 pub(super) mod producer;
+pub(super) mod registry;
 pub(super) mod share;
 pub(super) mod streams;
 pub(super) mod transactions;
@@ -68,6 +69,9 @@ pub(super) fn spawn(context: &Arc<Context>, random: &mut Random) -> JoinSet<()> 
     }
     for operation in admin::OPERATIONS.into_iter().filter(|it| context.plan.has(*it)) {
         tasks.spawn(admin::run(context.clone(), operation, fork()));
+    }
+    if context.plan.has(Feature::SchemaRegistry) {
+        registry::spawn(context, &mut tasks, &mut fork());
     }
     tasks
 }
