@@ -145,8 +145,8 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
         switches: &[
             SwitchableMutation {
                 file: "broker/src/topic_creation.rs",
-                find: "topic.as_str() != ottla_tiering::METADATA_TOPIC",
-                replace: "($on || $found)",
+                find: "topic == ottla_tiering::METADATA_TOPIC",
+                replace: "(!$on && $found)",
             },
             SwitchableMutation {
                 file: "partitions/src/config.rs",
