@@ -26,6 +26,9 @@ impl State {
         let key = key.unwrap_or_default();
         self.anomalies.forget_unreadable(key);
 
+        // Karapace writes an empty value in place of a tombstone.
+        let value = value.filter(|it| !it.is_empty());
+
         match self.apply_record(offset, key, value) {
             // A tombstone is how an operator removes an unreadable record.
             Err(reason) if value.is_some() => {

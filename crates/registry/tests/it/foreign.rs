@@ -47,6 +47,28 @@ fn finds_json_that_karapace_sorted() {
 }
 
 #[test]
+fn karapaces_empty_value_is_a_tombstone() {
+    let mut registry = run(r#"
+        RECORD {"keytype":"SCHEMA","subject":"s","version":1,"magic":1} | {"id":1,"schema":$INT,"deleted":true}
+        RECORD {"keytype":"CONFIG","subject":"t","magic":0} | {"compatibilityLevel":"NONE"}
+    "#);
+
+    for mut record in registry.log.clone().into_values() {
+        record.value = Some(Vec::new());
+        assert!(registry.append(record));
+    }
+    assert_eq!(registry.state.takeover_obstacles(), [""; 0]);
+
+    registry.run(
+        "
+        GET /subjects?deleted=true => []
+        GET /schemas/ids/1 => error 40403
+        GET /config/t => error 40408
+        ",
+    );
+}
+
+#[test]
 fn repairs_deletions_that_compaction_would_undo() {
     let mut registry = Registry::default();
     registry.run(
