@@ -159,8 +159,10 @@ fn is_selected(arguments: &Arguments, program: &str) -> bool {
         Some("python" | "python-old" | "node" | "go" | "kafka-clients") => {
             program.ends_with(" client_matrix") || program.ends_with(" authentication")
         }
+        Some("sr-python" | "sr-java" | "sr-go") => program.ends_with(" schema_registry"),
         Some("java") => {
-            let others = [" kcat", " client_matrix", " authentication", " dashboards"];
+            let others =
+                [" kcat", " client_matrix", " authentication", " dashboards", " schema_registry"];
             others.iter().all(|other| !program.ends_with(other))
         }
         _ => true,

@@ -131,6 +131,27 @@ const PEERS: &[Peer] = &[
         fetch: clients::build_go_clients,
     },
     Peer {
+        name: "sr-python",
+        description: "confluent-kafka with its Avro, Protobuf and JSON serializers (PyPI)",
+        required_programs: &[("python3", "python3-venv"), ("sh", "dash")],
+        required_in_ci: false,
+        fetch: clients::fetch_python_serializers,
+    },
+    Peer {
+        name: "sr-java",
+        description: "Confluent's schema registry client 7.5.3, inside a jar of Flink's (Maven)",
+        required_programs: JAVA_PROGRAMS,
+        required_in_ci: false,
+        fetch: |workspace| jars::REGISTRY_CLIENT.fetch(workspace),
+    },
+    Peer {
+        name: "sr-go",
+        description: "franz-go's schema registry client (Go modules)",
+        required_programs: &[("go", "golang-go"), ("env", "coreutils"), ("sh", "dash")],
+        required_in_ci: false,
+        fetch: clients::build_go_registry_client,
+    },
+    Peer {
         name: "kcat",
         description: "kcat 1.7.1 with librdkafka 2.0.2 (Debian 12)",
         required_programs: &[

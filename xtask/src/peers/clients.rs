@@ -40,6 +40,13 @@ pub(super) fn fetch_old_librdkafka(workspace: &Workspace) -> Result<(), FetchErr
         .prepare(workspace)
 }
 
+/// Fetches confluent-kafka with the dependencies of its serializers into a separate virtual environment.
+pub(super) fn fetch_python_serializers(workspace: &Workspace) -> Result<(), FetchError> {
+    let fetch = |sources: &Path, dir: &Path| install_wheels(&sources.join("requirements.txt"), dir);
+    let lock = "crates/conformance/clients/sr-python/requirements.txt";
+    PackageSet { name: "sr-python", lock, fetch }.prepare(workspace)
+}
+
 /// Fetches Quix Streams into its own virtual environment.
 pub(super) fn fetch_quix_streams(workspace: &Workspace) -> Result<(), FetchError> {
     let fetch = |sources: &Path, dir: &Path| install_wheels(&sources.join("requirements.txt"), dir);
@@ -155,6 +162,11 @@ fn install_npm_packages(sources: &Path, dir: &Path) -> Result<()> {
 /// Builds one program that contains franz-go, sarama and kafka-go.
 pub(super) fn build_go_clients(workspace: &Workspace) -> Result<(), FetchError> {
     build_go_program(workspace, "go", "crates/conformance/clients/go/go.sum")
+}
+
+/// Builds a program that contains franz-go's schema registry client.
+pub(super) fn build_go_registry_client(workspace: &Workspace) -> Result<(), FetchError> {
+    build_go_program(workspace, "sr-go", "crates/conformance/clients/sr-go/go.sum")
 }
 
 /// Fetches Helm, and builds a program that parses manifests with Kubernetes' own types.

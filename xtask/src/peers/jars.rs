@@ -78,9 +78,17 @@ pub(super) const AIVEN: JarSet = JarSet {
     versions: &[],
 };
 
+/// Confluent's schema registry client.
+pub(super) const REGISTRY_CLIENT: JarSet = JarSet {
+    name: "sr-java",
+    pom: "crates/conformance/clients/sr-java/pom.xml",
+    lock: "crates/conformance/clients/sr-java/jars.lock",
+    versions: &[],
+};
+
 /// Every jar set that has a lock file.
-pub(super) const ALL: [JarSet; 8] =
-    [KAFKA, KAFKA_4_4, CLIENTS, AIVEN, DEBEZIUM, FLINK, SPARK, SPRING];
+pub(super) const ALL: [JarSet; 9] =
+    [KAFKA, KAFKA_4_4, CLIENTS, AIVEN, REGISTRY_CLIENT, DEBEZIUM, FLINK, SPARK, SPRING];
 
 const ATTEMPTS: u32 = 3;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(600);

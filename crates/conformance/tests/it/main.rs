@@ -45,6 +45,7 @@ mod produce_consume;
 mod quotas;
 mod released_interface;
 mod rust_client;
+mod schema_registry;
 mod security;
 mod share_groups;
 mod smoke;
