@@ -75,6 +75,10 @@ filesSecret: ""
 # A Secret with environment variables, such as KAFKA_SSL_KEYSTORE_PASSWORD.
 environmentSecret: ""
 
+schemaRegistry:
+  # Serves the schema registry on port 8081 of every broker, with the TLS and SASL settings of the CLIENT listener.
+  enabled: false
+
 metrics:
   # A Secret with the bearer token for /metrics under the key `token`. If empty, the chart generates one. Set it if
   # you deploy with `helm template`, which would generate a new token each time.

@@ -3,6 +3,24 @@
 {{ if ne (toString .Values.enabled) "false" }}true{{ end }}
 {{- end }}
 
+{{- define "ottla.hasSchemaRegistry" -}}
+{{ if (.Values.schemaRegistry | default dict).enabled }}true{{ end }}
+{{- end }}
+
+{{/* Up to three brokers. The Service also resolves to pods that are down, but clients fail over between URLs. */}}
+{{- define "ottla.schemaRegistryUrls" -}}
+{{- $listener := get .Values.config "ottla.schema.registry.security.listener.name" | default "CLIENT" }}
+{{- $protocols := get .Values.config "listener.security.protocol.map" | nospace }}
+{{- $hasTls := regexMatch (printf "(?i)(^|,)%s:(SASL_)?SSL(,|$)" (regexQuoteMeta $listener)) $protocols }}
+{{- $set := printf "%s-broker" (include "ottla.fullname" .) }}
+{{- $urls := list }}
+{{- range $index := until (min 3 .Values.brokers.replicas | int) }}
+{{- $host := printf "%s-%d.%s.%s.svc.%s" $set $index $set $.Release.Namespace $.Values.clusterDomain }}
+{{- $urls = append $urls (printf "%s://%s:8081" (ternary "https" "http" $hasTls) $host) }}
+{{- end }}
+{{- join "," $urls }}
+{{- end }}
+
 {{/* The prefix of all object names. */}}
 {{- define "ottla.fullname" -}}
 {{ .Values.fullnameOverride | default (list .Release.Name .Values.nameOverride | compact | join "-") }}
@@ -101,6 +119,10 @@ securityContext:
   "transaction.state.log.min.isr" $inSync
   "ottla.http.listener" "0.0.0.0:9404"
   "ottla.http.token.file" "/etc/ottla/metrics/token" }}
+{{- if include "ottla.hasSchemaRegistry" . }}
+{{- $_ := set $all "ottla.schema.registry.listener" "0.0.0.0:8081" }}
+{{- $_ := set $all "ottla.schema.registry.security.listener.name" "CLIENT" }}
+{{- end }}
 {{- range $key, $value := .Values.config }}
 {{- $_ := set $all $key $value }}
 {{- end }}

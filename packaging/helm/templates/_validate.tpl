@@ -14,6 +14,10 @@
 {{- fail (printf "remove %s from podLabels: the chart selects its pods by that label" $key) }}
 {{- end }}
 {{- end }}
+{{- $registry := get .Values.config "ottla.schema.registry.listener" | toString }}
+{{- if and (include "ottla.hasSchemaRegistry" .) $registry (not (hasSuffix ":8081" $registry)) }}
+{{- fail "with schemaRegistry.enabled, the Service expects port 8081: remove ottla.schema.registry.listener from config" }}
+{{- end }}
 {{- $names := list }}
 {{- range include "ottla.kinds" . | splitList " " }}
 {{- $name := printf "%s-%s" (include "ottla.fullname" $) . }}

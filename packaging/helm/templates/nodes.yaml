@@ -7,6 +7,7 @@
 {{- $name := printf "%s-%s" (include "ottla.fullname" $) $kind }}
 {{- $labels := set (include "ottla.labels" $ | fromYaml) "app.kubernetes.io/component" $kind | toJson }}
 {{- $port := ternary 9092 9093 (eq $kind "broker") }}
+{{- $hasRegistry := and (eq $kind "broker") (include "ottla.hasSchemaRegistry" $) }}
 ---
 apiVersion: v1
 kind: Service
@@ -20,6 +21,9 @@ spec:
   selector: {{ $labels }}
   ports:
     - {name: tcp-{{ $kind }}, port: {{ $port }}}
+    {{- if $hasRegistry }}
+    - {name: tcp-registry, port: 8081}
+    {{- end }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -127,6 +131,9 @@ spec:
           ports:
             - {name: {{ $kind }}, containerPort: {{ $port }}}
             - {name: http, containerPort: 9404}
+            {{- if $hasRegistry }}
+            - {name: registry, containerPort: 8081}
+            {{- end }}
           # Allows a day for log recovery, which starts over if interrupted.
           startupProbe: {httpGet: {path: /startupz, port: http}, periodSeconds: 2, failureThreshold: 43200}
           livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}

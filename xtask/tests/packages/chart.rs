@@ -88,6 +88,11 @@ fn values_are_validated_and_rendered_verbatim() -> Result<()> {
         ("brokers.allowScaleDownTo=4", "differs from brokers.replicas"),
         ("global.imagePullSecrets=1", "/global/imagePullSecrets"),
         ("image.pullPolicy=always", "pullPolicy"),
+        ("schemaRegistry.enable=true", "'enable' not allowed"),
+        (
+            r"'schemaRegistry.enabled=true,config.ottla\.schema\.registry\.listener=none'",
+            "expects port 8081",
+        ),
         ("image.pullSecrets[0].nam=a", "pullSecrets"),
         (r"'podLabels.app\.kubernetes\.io/name=a'", "from podLabels"),
         ("fullnameOverride=a-name-that-leaves-no-space-for-the-revision-hash", "longer than 52"),
@@ -133,6 +138,41 @@ fn common_values_reach_the_pods() -> Result<()> {
     assert_eq!(render_with_hooks("--set enabled=false,image.repository=")?.trim(), "");
     let manual = render_with_hooks("--set updateStrategy=OnDelete")?;
     ensure!(manual.contains("type: OnDelete") && !manual.contains("kind: Job"));
+    Ok(())
+}
+
+#[test]
+fn schema_registry_is_served_only_by_brokers_and_on_request() -> Result<()> {
+    if should_skip("kubernetes") {
+        return Ok(());
+    }
+    // Null is what `helm upgrade --reuse-values` leaves for a value that the previous chart lacked.
+    for flags in ["", "--set schemaRegistry=null"] {
+        let manifests = render(flags)?;
+        ensure!(!manifests.contains("schema.registry") && !manifests.contains(": 8081"));
+    }
+
+    let objects =
+        parse_strict(&render("--set schemaRegistry.enabled=true,controllers.apart=true")?)?;
+    let config = str_value(&find_kind(&objects, "ConfigMap")?["data"]["server.properties"]);
+    for line in [
+        "ottla.schema.registry.listener=0.0.0.0:8081",
+        "ottla.schema.registry.security.listener.name=CLIENT",
+    ] {
+        ensure!(config.lines().any(|other| other == line), "{line}\n{config}");
+    }
+
+    let has_port = |object: &&Value| {
+        let container = &object["spec"]["template"]["spec"]["containers"][0];
+        elements(&object["spec"]["ports"]).any(|port| port["port"] == 8081)
+            || elements(&container["ports"]).any(|port| port["containerPort"] == 8081)
+    };
+    let serving = objects.iter().filter(has_port);
+    let serving = serving.map(|it| [&it["kind"], &it["metadata"]["name"]].map(str_value));
+    assert_eq!(
+        Vec::from_iter(serving),
+        [["Service", "events-broker"], ["StatefulSet", "events-broker"]]
+    );
     Ok(())
 }
 
