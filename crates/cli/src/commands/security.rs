@@ -62,6 +62,10 @@ pub(crate) struct InitArgs {
     /// Validity of the node certificates, in days or with a unit (90d, 12w), at most 3650 days
     #[arg(long, value_name = "DAYS", default_value_t = DEFAULT_CERT_DAYS, value_parser = parse_days)]
     days: u32,
+    /// Serve the schema registry on port 8081 of each node, or the next ports if nodes share a host, and add it to the
+    /// Java client configs
+    #[arg(long)]
+    schema_registry: bool,
 }
 
 /// The longest certificate validity that all common clients accept.
@@ -81,6 +85,8 @@ struct InitReport {
     /// Validity of the node certificates, in days.
     days: u32,
     bootstrap_servers: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schema_registry_url: Option<String>,
     /// Path of each node's server.properties.
     nodes: Vec<String>,
     /// Each node's `log.dirs`.
@@ -130,6 +136,7 @@ fn init(args: &InitArgs) -> Result<InitReport, Failure> {
         cluster_id,
         authority: authority.certificate_and_key().clone(),
         node_password: random_password(),
+        has_schema_registry: args.schema_registry,
         nodes: Vec::new(),
         users: Vec::new(),
     };
@@ -300,6 +307,7 @@ impl InitReport {
         Self {
             days,
             bootstrap_servers: plan.bootstrap_servers(),
+            schema_registry_url: plan.schema_registry_url(),
             nodes: plan.nodes.iter().map(config).collect(),
             log_dirs: plan.nodes.iter().map(|node| node.log_dir.clone()).collect(),
             users: plan.users.iter().map(user).collect(),
@@ -348,6 +356,9 @@ impl Render for InitReport {
         text.field("users", users.join(", "));
         if let Some(log_dir) = self.log_dirs.first() {
             text.field("log.dirs", format!("{log_dir} on node-1"));
+        }
+        if let Some(url) = &self.schema_registry_url {
+            text.field("schema registry", url);
         }
 
         text.blank_line();

@@ -27,10 +27,16 @@ struct InitializedNode {
 
 impl InitializedNode {
     fn new() -> Result<Self> {
+        Self::start(&[], &[])
+    }
+
+    /// `flags` are for `ottla security init`, and `more_overrides` for the node.
+    fn start(flags: &[&str], more_overrides: &[String]) -> Result<Self> {
         let dir = TempDir::new("security-init")?;
         let directory = dir.path().join("secure");
         let path = |name: &str| directory.join(name).display().to_string();
-        let generated = run_json(&["security", "init", &path(""), "--user", "ada"])?;
+        let generated =
+            run_json(&[&["security", "init", &path(""), "--user", "ada"], flags].concat())?;
         let token = dir.path().join("token");
         fs::write(&token, "t0ken\n")?;
 
@@ -45,7 +51,8 @@ impl InitializedNode {
             format!("ottla.http.ssl.keystore.location={}", path("node-1/node.pem")),
             "ottla.http.ssl.keystore.type=PEM".to_owned(),
         ];
-        let overrides: Vec<&str> = overrides.iter().flat_map(|set| ["--override", set]).collect();
+        let overrides = overrides.iter().chain(more_overrides);
+        let overrides: Vec<&str> = overrides.flat_map(|set| ["--override", set]).collect();
         let cluster = generated["clusterId"].as_str().context("no cluster id")?;
         let (file, users) = (path("node-1/server.properties"), path("node-1/first-users"));
         let users = format!("@{users}");
@@ -89,6 +96,7 @@ fn secrets_are_owner_only_and_nothing_is_overwritten() -> Result<()> {
         let text = String::from_utf8_lossy(&fs::read(path)?).into_owned();
         let is_secret = ["PRIVATE KEY", "password"].iter().any(|word| text.contains(word));
         ensure!(mode == if is_secret { 0o600 } else { 0o644 }, "{} {mode:o}", path.display());
+        ensure!(!text.contains("registry"), "{}", path.display());
     }
     check_failure(
         "a second run",
@@ -237,6 +245,63 @@ fn generated_files_start_a_node_and_authenticate_users() -> Result<()> {
         let list = ["--bootstrap-server", &node.address, "--command-config", &settings, "--list"];
         let result = java.run("org.apache.kafka.tools.TopicCommand", &list, "", TIMEOUT)?;
         ensure!(result.stdout.contains("orders"), "{settings}: {}{}", result.stdout, result.stderr);
+    }
+    Ok(())
+}
+
+#[test]
+fn schema_registry_ports_are_distinct_on_each_host() -> Result<()> {
+    let dir = TempDir::new("security-registry")?;
+    let directory = dir.path().join("secure").display().to_string();
+    let read = |name: &str| fs::read_to_string(format!("{directory}/{name}"));
+
+    let hosts = "a.example,::1,a.example";
+    let report =
+        run_json(&["security", "init", &directory, "--hosts", hosts, "--schema-registry"])?;
+
+    let url = "https://a.example:8081,https://[::1]:8081,https://a.example:8082";
+    assert_eq!(report["schemaRegistryUrl"], url);
+    for (node, address) in [(1, "0.0.0.0:8081"), (2, "[::]:8081"), (3, "0.0.0.0:8082")] {
+        let config = read(&format!("node-{node}/server.properties"))?;
+        ensure!(
+            config.contains(&format!("\nottla.schema.registry.listener={address}\n")),
+            "{node}"
+        );
+    }
+    ensure!(read("user-admin/client.properties")?.contains(&format!("registry.url={url}\n")));
+    for file in ["librdkafka.properties", "confluent-kafka.json", "kafka-python.json"] {
+        ensure!(!read(&format!("user-admin/{file}"))?.contains("schema.registry"), "{file}");
+    }
+    Ok(())
+}
+
+#[test]
+fn generated_files_authenticate_users_with_the_schema_registry() -> Result<()> {
+    let port = free_port()?;
+    let listener = format!("ottla.schema.registry.listener=127.0.0.1:{port}");
+    let node = InitializedNode::start(&["--schema-registry"], &[listener])?;
+    let schema = node.path("order.avsc").display().to_string();
+    fs::write(&schema, r#""string""#)?;
+
+    // Nothing listens at the bootstrap address, so only the registry's keys can take effect.
+    let no_broker = format!("127.0.0.1:{}", free_port()?);
+    let register = |file: &str| {
+        let generated = fs::read_to_string(node.path(&format!("user-ada/{file}")))?;
+        let registry_keys = generated
+            .lines()
+            .filter(|line| line.starts_with("schema.registry.") || line.starts_with("basic.auth."));
+        let text = Vec::from_iter(registry_keys).join("\n");
+        let settings = node.path("registry.properties").display().to_string();
+        fs::write(&settings, text.replace("localhost:8081", &format!("localhost:{port}")))?;
+
+        let connection = ["-b", &no_broker, "--command-config", &settings];
+        run_ottla(&[&connection[..], &["schema", "register", "orders-value", &schema]].concat())
+    };
+
+    check_failure("without an ACL", &register("client.properties")?, 5, &["orders-value"])?;
+    node.run_ok("admin", &["acl", "grant", "ada", "write", "--topic", "orders"], "")?;
+    for file in ["client.properties", "client-before-2.7.properties"] {
+        check_failure(file, &register(file)?, 0, &[])?;
     }
     Ok(())
 }

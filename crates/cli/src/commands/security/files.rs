@@ -16,6 +16,7 @@ pub(super) const INITIAL_USERS_FILE: &str = "first-users";
 const PLAIN_LOGIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 const SCRAM_LOGIN_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
 const BASE_PORT: u16 = 9092;
+const BASE_REGISTRY_PORT: u16 = 8081;
 
 /// The nodes, users and secrets from which the files are generated.
 pub(super) struct SecurityPlan {
@@ -25,6 +26,7 @@ pub(super) struct SecurityPlan {
     pub(super) authority: IssuedCertificate,
     /// The password for inter-node authentication.
     pub(super) node_password: Secret,
+    pub(super) has_schema_registry: bool,
     pub(super) nodes: Vec<Node>,
     pub(super) users: Vec<User>,
 }
@@ -36,6 +38,13 @@ pub(super) struct Node {
     pub(super) port: u16,
     pub(super) log_dir: String,
     pub(super) identity: IssuedCertificate,
+}
+
+impl Node {
+    /// Consecutive for the nodes of one host, whose client ports are two apart.
+    fn registry_port(&self) -> u16 {
+        BASE_REGISTRY_PORT + (self.port - BASE_PORT) / 2
+    }
 }
 
 pub(super) struct User {
@@ -145,6 +154,12 @@ impl SecurityPlan {
         all.collect::<Vec<_>>().join(",")
     }
 
+    /// The `schema.registry.url` value, if the nodes serve the registry.
+    pub(super) fn schema_registry_url(&self) -> Option<String> {
+        let url = |node: &Node| format!("https://{}:{}", node.host, node.registry_port());
+        self.has_schema_registry.then(|| Vec::from_iter(self.nodes.iter().map(url)).join(","))
+    }
+
     /// The credentials that `ottla storage format --add-scram` adds to a new cluster.
     fn initial_credentials(&self) -> String {
         let line = |user: &User| {
@@ -215,9 +230,23 @@ listener.name.clients.plain.sasl.jaas.config={jaas_config}
 listener.name.controller.plain.sasl.jaas.config={jaas_config}
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:{NODE_USER}{admin}
-",
+{registry}",
+            registry = self.registry_server_properties(node),
             cluster = self.cluster_id,
             controller = port + 1,
+        )
+    }
+
+    fn registry_server_properties(&self, node: &Node) -> String {
+        if !self.has_schema_registry {
+            return String::new();
+        }
+
+        let all_interfaces = if node.host.starts_with('[') { "[::]" } else { "0.0.0.0" };
+        format!(
+            "\n# The schema registry, which has the certificate, users and ACLs of the CLIENTS listener.\n\
+             ottla.schema.registry.listener={all_interfaces}:{}\n",
+            node.registry_port()
         )
     }
 
@@ -229,8 +258,22 @@ bootstrap.servers={}
 security.protocol=SASL_SSL
 sasl.mechanism=SCRAM-SHA-512
 sasl.jaas.config={SCRAM_LOGIN_MODULE} username=\"{}\" password=\"{}\";
-{trust}",
+{trust}{registry}",
             self.bootstrap_servers(),
+            user.name,
+            user.password.expose(),
+            registry = self.registry_client_properties(user, trust),
+        )
+    }
+
+    /// Settings for Confluent's Java serializers. librdkafka's files cannot have them, because it rejects unknown keys.
+    fn registry_client_properties(&self, user: &User, trust: &str) -> String {
+        let Some(url) = self.schema_registry_url() else { return String::new() };
+        let trust: String = trust.lines().map(|line| format!("schema.registry.{line}\n")).collect();
+
+        format!(
+            "schema.registry.url={url}\nbasic.auth.credentials.source=USER_INFO\n\
+             basic.auth.user.info={}:{}\n{trust}",
             user.name,
             user.password.expose(),
         )
