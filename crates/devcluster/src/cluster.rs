@@ -13,11 +13,11 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 
 use crate::control_command::{ControlCommand, NodeAction};
-use crate::failure;
 use crate::network::{Network, Route};
 use crate::plan::{self, ClusterSize, PortAllocator};
 use crate::ports::FreePorts;
 use crate::process::NodeProcess;
+use crate::{failure, registry};
 
 /// Interval between readiness checks during startup.
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -62,7 +62,7 @@ impl Cluster {
         let size = ClusterSize { brokers: args.nodes, controllers: args.controllers };
         let port = (args.port != 0).then_some(args.port);
         let mut ports = LocalPorts(FreePorts::default(), Some(&network));
-        let specs = plan::plan_nodes(size, port, data, &mut ports)
+        let mut specs = plan::plan_nodes(size, port, data, &mut ports)
             .map_err(|error| failure("failed to allocate ports", &error))?;
 
         let overrides = args.overrides.iter().map(|text| {
@@ -72,6 +72,10 @@ impl Cluster {
             Ok((key.trim().to_owned(), value.trim().to_owned()))
         });
         let overrides = overrides.collect::<Result<Vec<_>, Failure>>()?;
+
+        let LocalPorts(mut ports, _) = ports;
+        registry::assign_addresses(&mut specs, &overrides, &mut ports)
+            .map_err(|error| failure("failed to allocate ports", &error))?;
 
         // Formatting the first node yields the cluster ID for the others.
         let mut id: Option<String> = None;
@@ -84,7 +88,6 @@ impl Cluster {
         }
 
         let nodes = specs.into_iter().map(NodeProcess::new).collect();
-        let LocalPorts(ports, _) = ports;
         Ok(Self { id: id.unwrap_or_default(), nodes, network, child_exits, _ports: ports })
     }
 
@@ -224,6 +227,7 @@ impl Cluster {
                 "bootstrap": at(spec.client_port),
                 "controller": at(spec.controller.map(|listener| listener.port)),
                 "http": at(Some(spec.http_port)),
+                "schema_registry": registry::url(spec),
                 "pid": node.pid(),
                 "folder": spec.dir.display().to_string(),
             })
@@ -247,6 +251,7 @@ impl Cluster {
             let mut line = self.describe();
             if let Value::Object(line) = &mut line {
                 line.insert("console".to_owned(), json!(self.console_url()));
+                line.insert("schema_registry".to_owned(), json!(self.registry_url()));
                 line.insert("faults".to_owned(), json!(faults));
                 line.insert("data".to_owned(), json!(data.display().to_string()));
                 line.insert("pid".to_owned(), json!(std::process::id()));
@@ -268,13 +273,15 @@ impl Cluster {
             ]);
         }
 
+        let registry = self.registry_url().map(|url| format!("  schema registry    {url}\n"));
         write_stdout(&format!(
-            "Ottla is ready: a cluster of {} nodes.\n{}  bootstrap.servers  {}\n  console            {}\n  \
+            "Ottla is ready: a cluster of {} nodes.\n{}  bootstrap.servers  {}\n  console            {}\n{}  \
              faults             curl http://{faults}/help\n  data               {}\nPress Ctrl-C to stop.\n",
             self.nodes.len(),
             table.render(true),
             self.bootstrap_servers(),
             self.console_url(),
+            registry.unwrap_or_default(),
             data.display()
         ));
     }
@@ -283,6 +290,11 @@ impl Cluster {
     fn console_url(&self) -> String {
         let broker = self.nodes.iter().find(|node| node.spec.client_port.is_some());
         format!("http://127.0.0.1:{}/console/", broker.map_or(0, |node| node.spec.http_port))
+    }
+
+    /// Every broker serves the schema registry, or none does; this is the first one's.
+    fn registry_url(&self) -> Option<String> {
+        self.nodes.iter().find_map(|node| registry::url(&node.spec))
     }
 }
 

@@ -18,6 +18,7 @@ mod network;
 mod plan;
 mod ports;
 mod process;
+mod registry;
 mod sync_delay;
 
 use std::path::Path;

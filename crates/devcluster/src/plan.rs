@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use ottla_types::NodeId;
+use ottla_types::{HostPort, NodeId};
+
+use crate::registry;
 
 /// The replication factor of internal and new topics, if there are enough brokers. Kafka's default for internal topics.
 const MAX_REPLICATION_FACTOR: u32 = 3;
@@ -31,6 +33,8 @@ pub(crate) struct NodeSpec {
     pub(crate) controller: Option<Listener>,
     /// Port for metrics and health checks.
     pub(crate) http_port: u16,
+    /// Address of the schema registry.
+    pub(crate) registry: Option<HostPort>,
     /// Directory for the node's properties file, log and data.
     pub(crate) dir: PathBuf,
 }
@@ -93,6 +97,7 @@ pub(crate) fn plan_nodes(
             broker,
             controller,
             http_port: ports.allocate_port()?,
+            registry: None,
             dir: data.join(format!("node-{id}")),
         });
     }
@@ -134,6 +139,13 @@ pub(crate) fn render_properties(
             return Err(format!("cannot --override {key}: it is set separately for each node"));
         }
         properties.insert(key.to_owned(), value);
+    }
+
+    if let Some(address) = &spec.registry {
+        properties.insert(registry::LISTENER_KEY.to_owned(), address.to_string());
+        // Otherwise a broker with an authorizer would refuse to start, because no listener authenticates.
+        let key = "ottla.schema.registry.security.listener.name";
+        properties.entry(key.to_owned()).or_insert_with(|| "PLAINTEXT".to_owned());
     }
     Ok(properties.iter().map(|(key, value)| format!("{key}={value}\n")).collect())
 }

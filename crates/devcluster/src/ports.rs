@@ -5,7 +5,7 @@
 //! other processes skip it.
 
 use std::io;
-use std::net::TcpListener;
+use std::net::{TcpListener, UdpSocket};
 
 /// Ports are allocated from here up to the start of Linux's ephemeral range (`ip_local_port_range`).
 const FIRST_PORT: u16 = 10_240;
@@ -18,6 +18,8 @@ const BLOCK_SIZE: u16 = 64;
 #[derive(Debug, Default)]
 pub(crate) struct FreePorts {
     reservations: Vec<TcpListener>,
+    /// UDP sockets that reserve the TCP ports with the same numbers, which nodes must be able to bind.
+    single_reservations: Vec<UdpSocket>,
     /// The unused ports of the current block.
     remaining: std::ops::Range<u16>,
     /// Number of blocks tried so far.
@@ -39,6 +41,17 @@ impl FreePorts {
                 return Ok(port);
             }
         }
+    }
+
+    /// Reserves a loopback port outside the blocks, unless it is in use or another allocator has reserved it.
+    pub(crate) fn try_reserve(&mut self, port: u16) -> bool {
+        let Ok(reservation) = UdpSocket::bind(("127.0.0.1", port)) else { return false };
+        if TcpListener::bind(("127.0.0.1", port)).is_err() {
+            return false;
+        }
+
+        self.single_reservations.push(reservation);
+        true
     }
 
     fn reserve_block(&mut self) -> io::Result<()> {
@@ -72,5 +85,20 @@ mod tests {
             .collect();
         assert_eq!(ports.len(), 200);
         assert!(ports.iter().all(|port| (FIRST_PORT..EPHEMERAL_START).contains(port)));
+    }
+
+    #[test]
+    fn port_is_reserved_only_once_and_only_if_free() {
+        let mut one = FreePorts::default();
+        let mut other = FreePorts::default();
+        let port = one.take().unwrap();
+
+        let holder = TcpListener::bind(("127.0.0.1", port)).unwrap();
+        assert!(!one.try_reserve(port));
+
+        let free = one.take().unwrap();
+        assert!(one.try_reserve(free));
+        assert!(!other.try_reserve(free));
+        drop(holder);
     }
 }

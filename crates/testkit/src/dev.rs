@@ -14,6 +14,8 @@ use crate::wait::wait_for;
 /// Timeout for a node to become ready, allowing for a loaded machine.
 const READY_TIMEOUT: Duration = Duration::from_secs(20);
 
+const REGISTRY_LISTENER: &str = "ottla.schema.registry.listener";
+
 /// A running `ottla dev --format json`.
 #[derive(Debug)]
 pub struct DevNode {
@@ -25,7 +27,8 @@ pub struct DevNode {
 }
 
 impl DevNode {
-    /// Starts a node with these extra arguments, and waits for its JSON ready line.
+    /// Starts a node with these extra arguments, and waits for its JSON ready line. The schema registry is off unless
+    /// an argument overrides its listener, so that tests do not compete for its default port.
     pub fn start(arguments: &[&str]) -> Result<Self> {
         Self::start_with_timeout(arguments, READY_TIMEOUT)
     }
@@ -34,6 +37,10 @@ impl DevNode {
         let dir = TempDir::new("dev")?;
         let mut command = Command::new(ottla_binary()?);
         command.args(["dev", "--format", "json"]).args(arguments);
+        if !arguments.iter().any(|argument| argument.contains(REGISTRY_LISTENER)) {
+            command.args(["--override", &format!("{REGISTRY_LISTENER}=none")]);
+        }
+
         let mut process = Process::start(&mut command, &dir.path().join("log"))?;
         let ready = wait_for("the JSON ready line", timeout, || {
             let output = process.output();

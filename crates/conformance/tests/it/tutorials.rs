@@ -30,6 +30,8 @@ const ONE_NODE: &[(&str, &str)] = &[
     ("KAFKA_LISTENERS", "PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093"),
     ("KAFKA_OTTLA_HTTP_LISTENER", "127.0.0.1:9404"),
 ];
+/// The schema registry's port on a node without a config file.
+const REGISTRY_PORT: u16 = 8081;
 const HEALTH: &str = "ottla cluster health";
 /// Prefixes of the commands whose output depends on background work, such as an election, an upload or compaction.
 const REPEATED_COMMANDS: [&str; 4] =
@@ -304,6 +306,16 @@ fn is_kafka_tool(command: &str) -> bool {
     command.contains("kafka-")
 }
 
+/// Spells out the registry's default address, so that its port can be replaced. An exported variable would also enable
+/// the registry of nodes with a config file.
+fn with_explicit_registry(command: &str) -> String {
+    let arguments = command.strip_prefix("ottla server ");
+    if !arguments.is_some_and(|it| it.starts_with(['>', '-'])) {
+        return command.to_owned();
+    }
+    format!("KAFKA_OTTLA_SCHEMA_REGISTRY_LISTENER=127.0.0.1:{REGISTRY_PORT} {command}")
+}
+
 /// A shell in a working directory, with `ottla` and Kafka's scripts on its `PATH`.
 struct Terminal {
     shell: Shell,
@@ -328,7 +340,8 @@ impl Terminal {
     /// Starts a shell in an empty directory, without a node.
     fn without_node(ports: &[u16], exports: &[(&str, &str)]) -> Result<Self> {
         let dir = TempDir::on_empty_disk("tutorial")?;
-        let ports = ports.iter().map(|port| free_port().map(|real| (*port, real)));
+        let ports = ports.iter().chain(&[REGISTRY_PORT]);
+        let ports = ports.map(|port| free_port().map(|real| (*port, real)));
         let ports = ports.collect::<Result<_>>()?;
         let mut terminal = Self::start(dir.path().to_owned(), ports, exports)?;
         terminal._dir = Some(dir);
@@ -387,7 +400,7 @@ impl Terminal {
         for word in command.split_whitespace().filter(|w| w.ends_with(".sh") && !w.contains('/')) {
             self.install_script(word)?;
         }
-        let mut line = self.to_real_ports(command);
+        let mut line = self.to_real_ports(&with_explicit_registry(command));
         if command.contains("--config") {
             // Unset `OTTLA_BROKERS`, as in a reader's shell, so that `ottla doctor` takes the address from the config
             // file.

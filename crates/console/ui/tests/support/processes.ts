@@ -93,6 +93,7 @@ export async function startDev(options: string[], overrides: string[] = []): Pro
     "offsets.topic.num.partitions=3",
     "transaction.state.log.num.partitions=3",
     "share.coordinator.state.topic.num.partitions=3",
+    "ottla.schema.registry.listener=none",
     ...overrides,
   ];
   if (!options.includes("--nodes")) all.push("ottla.http.listener=127.0.0.1:0");
