@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use ottla_client::HostPort;
-use ottla_config::{BrokerConfig, Input, Loaded, RawConfigs};
+use ottla_config::{BrokerConfig, Input, Loaded, RawConfigs, RegistryConfig};
 use ottla_types::WallTime;
 
 use super::{Report, Verdict, certificates, describe_port_owner, directories, endpoint};
@@ -175,6 +175,10 @@ impl LocalNode {
             .collect();
         let http = self.config.http_listener.as_ref();
         ports.extend(http.map(|http| (HTTP_LISTENER_KEY.to_owned(), http.port)));
+        // The configuration check reports an error in these settings.
+        if let Ok(Some(registry)) = RegistryConfig::read(&self.config, &self.texts) {
+            ports.push((RegistryConfig::LISTENER.to_owned(), registry.listener.port));
+        }
 
         let own = self.find_own_process();
         for (purpose, port) in ports {

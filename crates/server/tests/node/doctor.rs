@@ -196,6 +196,12 @@ fn detects_problems_that_prevent_startup() {
         &["--override", &http],
         &["for ottla.http.listener is in use", &this_process],
     );
+    let registry = format!("ottla.schema.registry.listener={}", taken.local_addr().unwrap());
+    doctor(
+        "the schema registry's port in use",
+        &["--override", &registry],
+        &["for ottla.schema.registry.listener is in use", &this_process],
+    );
 
     let in_one_hour = SystemTime::now() + Duration::from_secs(3600);
     let meta = node.data_dir().join("meta.properties");
