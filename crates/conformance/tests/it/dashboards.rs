@@ -36,6 +36,7 @@ struct Fixture {
     node: Node,
     prometheus: Process,
     address: String,
+    registry: String,
     _bucket: TempDir,
 }
 
@@ -50,7 +51,9 @@ impl Fixture {
         let metrics = free_address()?;
         let options = NodeOptions::default().with_property("ottla.http.listener", &metrics);
         let bucket = TempDir::new("bucket")?;
+        let registry = free_address()?;
         let options = options
+            .with_property("ottla.schema.registry.listener", &registry)
             .with_property("ottla.tier.url", &format!("file://{}", bucket.path().display()))
             .with_property("log.initial.task.delay.ms", "0")
             .with_property("log.retention.check.interval.ms", "500");
@@ -72,7 +75,7 @@ impl Fixture {
         command.arg(format!("--storage.tsdb.path={}", dir.join("data").display()));
         command.arg(format!("--web.listen-address={address}"));
         let prometheus = Process::start(&mut command, &dir.join("log"))?;
-        let fixture = Self { node, prometheus, address, _bucket: bucket };
+        let fixture = Self { node, prometheus, address, registry, _bucket: bucket };
         let scraped = || fixture.has_data("up == 1").unwrap_or(false);
         wait_until("a first scrape", TIMEOUT, scraped)
             .with_context(|| fixture.prometheus.output_tail())?;
@@ -166,6 +169,11 @@ fn every_panel_query_returns_data() -> Result<()> {
     }
     let tiered = "topic create tiered -c remote.storage.enable=true -c local.retention.ms=1";
     run_ottla_at(fixture.node.bootstrap(), &Vec::from_iter(tiered.split(' ')), "")?;
+    let validated = "topic create validated -c confluent.value.schema.validation=true \
+         -c ottla.schema.validation.action=count";
+    run_ottla_at(fixture.node.bootstrap(), &Vec::from_iter(validated.split(' ')), "")?;
+    run_ottla_at(fixture.node.bootstrap(), &["produce", "validated"], "no schema id\n")?;
+    ottla_testkit::http_get(&fixture.registry, "/subjects")?;
     // A share group reports lag only while it has a member.
     let links = fixture.node.dir();
     link_tools(links)?;

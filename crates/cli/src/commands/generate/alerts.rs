@@ -36,6 +36,7 @@ pub(super) static ALL: &[AlertGroup] = &[
     AlertGroup { name: "ottla-partitions", alerts: PARTITIONS },
     AlertGroup { name: "ottla-disks", alerts: DISKS },
     AlertGroup { name: "ottla-tiered-storage", alerts: TIERED_STORAGE },
+    AlertGroup { name: "ottla-schema-registry", alerts: SCHEMA_REGISTRY },
     AlertGroup { name: "ottla-clients", alerts: CLIENTS },
 ];
 
@@ -270,6 +271,27 @@ static TIERED_STORAGE: &[Alert] = &[
         summary: "{{ $labels.instance }} cannot read records in remote storage",
         description: "The object store is unavailable, or objects or their metadata are missing or corrupt. \
              Consumers of these records retry and make no progress.",
+    },
+];
+
+static SCHEMA_REGISTRY: &[Alert] = &[
+    Alert {
+        name: "OttlaSchemaRegistryStale",
+        severity: Severity::Warning,
+        pending_for: "2m",
+        expression: promql("% > 0 or % > 0", &[&REGISTRY_STALE_TIME, &REGISTRY_UNREADABLE_RECORDS]),
+        summary: "The schema registry on {{ $labels.instance }} may be missing schemas",
+        description: "A broker cannot read _schemas to its end, so it serves only the schemas that it already knows. \
+             Or it has skipped records of that topic that it cannot decode.",
+    },
+    Alert {
+        name: "OttlaSchemaValidationStalled",
+        severity: Severity::Warning,
+        pending_for: "10m",
+        expression: promql("rate(%[5m]) > 0", &[&SCHEMA_UNCHECKED_BATCHES]),
+        summary: "{{ $labels.instance }} cannot validate the schemas of records for {{ $labels.topic }}",
+        description: "A broker cannot validate produced batches in time, because validation is overloaded or _schemas \
+             is unavailable. Producers retry and may time out; a topic that only counts accepts the batches unchecked.",
     },
 ];
 

@@ -14,6 +14,7 @@ pub(super) static DASHBOARD: Dashboard = Dashboard {
         Row { title: "Requests", panels: REQUESTS },
         Row { title: "Latency", panels: LATENCY },
         Row { title: "Quotas and memory", panels: LIMITS },
+        Row { title: "Schema registry", panels: SCHEMA_REGISTRY },
     ],
 };
 
@@ -175,5 +176,40 @@ static LIMITS: &[Panel] = &[
         "Number of delayed requests on each node, counted once per partition. Produce requests wait for followers, and \
          Fetch requests wait for new records.",
         &[query("{{instance}} {{delayedOperation}}", "%", &[&PURGATORY_SIZE])],
+    ),
+];
+
+static SCHEMA_REGISTRY: &[Panel] = &[
+    Panel::time_series(
+        "Registry requests",
+        "reqps",
+        "Requests per second to the schema registry, by HTTP status. 404 is normal for lookups, and 409 is an \
+         incompatible schema. For 500 and above, run `ottla schema status`.",
+        &[query(
+            "{{status}}",
+            "sum by (status) (rate(%[$__rate_interval]))",
+            &[&REGISTRY_REQUESTS],
+        )],
+    ),
+    Panel::time_series(
+        "Subjects and versions",
+        "short",
+        "Number of subjects and of their versions. Steady growth means that a client generates schemas, which every \
+         broker keeps in memory; `ottla schema list` shows the subjects.",
+        &[
+            query("subjects", "max(%)", &[&REGISTRY_SUBJECTS]),
+            query("versions", "max(%)", &[&REGISTRY_VERSIONS]),
+        ],
+    ),
+    Panel::time_series(
+        "Invalid records",
+        "cps",
+        "Records per second that fail schema validation, by topic. Their batches are rejected, unless the topic has \
+         ottla.schema.validation.action=count. Check the producers' serializers and subject name strategy.",
+        &[query(
+            "{{topic}}",
+            "sum by (topic) (rate(%[$__rate_interval]))",
+            &[&SCHEMA_INVALID_RECORDS],
+        )],
     ),
 ];
