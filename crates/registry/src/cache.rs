@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ottla_serdes::{Origin, Schema};
 
@@ -39,8 +39,10 @@ pub(crate) struct Compiled {
     stored: Arc<StoredSchema>,
     imports: Imports,
     schema: Result<Arc<Schema>, ApiError>,
-    rendered: OnceLock<String>,
-    lookup_key: OnceLock<String>,
+    rendered: Option<Box<str>>,
+    lookup_key: Option<Box<str>>,
+    /// An estimate of all that this keeps allocated, with room for what its schema compiles later.
+    memory_bytes: usize,
 }
 
 impl SchemaCache {
@@ -69,13 +71,7 @@ impl SchemaCache {
             return Ok(compiled);
         }
 
-        let compiled = Arc::new(Compiled {
-            stored: stored.clone(),
-            schema: imports.parse(&stored.content, Origin::Stored).map(Arc::new),
-            imports,
-            rendered: OnceLock::new(),
-            lookup_key: OnceLock::new(),
-        });
+        let compiled = Arc::new(Compiled::new(stored.clone(), imports));
 
         // Freeing large schemas takes time, so it happens after the lock is released.
         let evicted = self.lock().insert(address, compiled.clone());
@@ -104,12 +100,12 @@ impl Entries {
 
     /// Returns the entries that it replaced or evicted.
     fn insert(&mut self, address: usize, compiled: Arc<Compiled>) -> Vec<Entry> {
-        self.bytes += compiled.bytes();
+        self.bytes += compiled.memory_bytes;
 
         let mut removed = Vec::new();
         match self.by_address.insert(address, Entry { compiled, was_used: true }) {
             Some(replaced) => {
-                self.bytes -= replaced.compiled.bytes();
+                self.bytes -= replaced.compiled.memory_bytes;
                 removed.push(replaced);
             }
             None => self.queue.push_back(address),
@@ -122,7 +118,7 @@ impl Entries {
             if entry.is_some_and(|it| std::mem::take(&mut it.was_used)) {
                 self.queue.push_back(oldest);
             } else if let Some(evicted) = self.by_address.remove(&oldest) {
-                self.bytes -= evicted.compiled.bytes();
+                self.bytes -= evicted.compiled.memory_bytes;
                 removed.push(evicted);
             }
         }
@@ -131,22 +127,34 @@ impl Entries {
 }
 
 impl Compiled {
+    fn new(stored: Arc<StoredSchema>, imports: Imports) -> Self {
+        let schema = imports.parse(&stored.content, Origin::Stored).map(Arc::new);
+        let parsed = schema.as_deref().ok();
+        let rendered = parsed.map(|it| it.render().into_boxed_str());
+        let lookup_key = parsed.map(|it| it.lookup_key().into_boxed_str());
+
+        let text_bytes: usize = rendered.iter().chain(&lookup_key).map(|it| it.len()).sum();
+        let memory_bytes = text_bytes + parsed.map_or(0, Schema::memory_bytes);
+
+        let mut compiled = Self { stored, imports, schema, rendered, lookup_key, memory_bytes };
+        compiled.memory_bytes += compiled.bytes();
+        compiled
+    }
+
     pub(crate) fn schema(&self) -> Result<Arc<Schema>, ApiError> {
         self.schema.clone()
     }
 
-    /// The text that was parsed, which stands for both the work and the memory.
+    /// The text that was parsed, which stands for the work.
     pub(crate) fn bytes(&self) -> usize {
         self.stored.bytes + self.imports.bytes + ENTRY_OVERHEAD_BYTES
     }
 
     pub(crate) fn rendered(&self) -> Option<&str> {
-        let schema = self.schema.as_ref().ok()?;
-        Some(self.rendered.get_or_init(|| schema.render()))
+        self.rendered.as_deref()
     }
 
     pub(crate) fn lookup_key(&self) -> Option<&str> {
-        let schema = self.schema.as_ref().ok()?;
-        Some(self.lookup_key.get_or_init(|| schema.lookup_key()))
+        self.lookup_key.as_deref()
     }
 }

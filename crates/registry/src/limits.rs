@@ -20,7 +20,7 @@ pub const LISTED_SCHEMAS_MAX: usize = 1000;
 pub const COMPARED_BYTES_MAX: usize = 64 << 20;
 /// The most text of stored schemas, imports included, that one request searches for another spelling of a schema.
 pub const SEARCHED_BYTES_MAX: usize = 16 << 20;
-/// The most text, imports included, whose parsed form a [`SchemaCache`](crate::SchemaCache) keeps.
-pub const CACHED_BYTES_MAX: usize = 32 << 20;
+/// The most memory of a [`SchemaCache`](crate::SchemaCache): texts, parsed forms, and room for compiled patterns.
+pub const CACHED_BYTES_MAX: usize = 256 << 20;
 /// The most memory for versions, configs and modes, not counting their schemas.
 pub const INDEX_BYTES_MAX: usize = 256 << 20;

@@ -20,6 +20,7 @@ use self::model::{Kind, TypeId, Types};
 use self::parse::Parser;
 use self::render::Style;
 use crate::limits::TEXT_BYTES_MAX;
+use crate::memory::heap_size_of_fields;
 use crate::{Budget, Comparison, Import, Origin, PayloadError, SchemaError, TooComplex};
 
 #[derive(Debug)]
@@ -123,4 +124,8 @@ fn check_storable(text: &str, imports: &[Import<'_>]) -> Result<(), SchemaError>
     AvroSchema::parse_with_imports(text, imports, Origin::Stored).map(drop).map_err(|error| {
         message::within("the stored form, which defines each type at its first use", error)
     })
+}
+
+heap_size_of_fields! {
+    AvroSchema { types, imported_names }
 }

@@ -25,6 +25,7 @@ use self::parser::ParseError;
 use self::path::Quoted;
 use self::render::Style;
 use crate::limits::{DEPTH_MAX, TEXT_BYTES_MAX};
+use crate::memory::heap_size_of_fields;
 use crate::{Budget, Comparison, Import, Origin, PayloadError, Policy, SchemaError, TooComplex};
 
 /// The bytes of text that cost one step of a [`Budget`].
@@ -72,7 +73,14 @@ impl JsonSchema {
         policy: Policy,
         budget: &mut Budget,
     ) -> Result<Comparison, TooComplex> {
-        compatibility::compare(&self.graph, &writer.graph, policy, budget)
+        let compiled_bytes =
+            || self.graph.patterns.compiled_bytes() + writer.graph.patterns.compiled_bytes();
+        let bytes_before = compiled_bytes();
+        let comparison = compatibility::compare(&self.graph, &writer.graph, policy, budget)?;
+
+        // One request compares many versions, each of which can have short patterns with large automata.
+        budget.spend((compiled_bytes() - bytes_before) / BYTES_PER_STEP)?;
+        Ok(comparison)
     }
 
     pub(crate) fn validate(&self, payload: &[u8], budget: &mut Budget) -> Result<(), PayloadError> {
@@ -113,4 +121,8 @@ fn parse_document(text: &str, subject: &str) -> Result<Document<'static>, Schema
 /// The steps for reading `text` once.
 fn text_steps(text: &str) -> usize {
     1 + text.len() / BYTES_PER_STEP
+}
+
+heap_size_of_fields! {
+    JsonSchema { graph, title }
 }

@@ -5,6 +5,7 @@ mod comparison;
 mod error;
 mod json;
 pub mod limits;
+mod memory;
 mod protobuf;
 mod schema;
 

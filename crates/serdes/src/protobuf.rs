@@ -31,6 +31,7 @@ use self::imports::Imported;
 use self::render::Extensions;
 use self::types::{NodeId, NodeKind, Types};
 use crate::limits::TEXT_BYTES_MAX;
+use crate::memory::heap_size_of_fields;
 use crate::{Budget, Comparison, Import, Origin, PayloadError, SchemaError, TooComplex};
 
 /// The longest name, also with its package and enclosing messages.
@@ -196,4 +197,8 @@ fn too_long(bytes_max: usize) -> SchemaError {
     SchemaError::TooLarge(format!(
         "the schema's printed or normalized text is longer than {bytes_max} bytes"
     ))
+}
+
+heap_size_of_fields! {
+    ProtobufSchema { file, types, normalized }
 }

@@ -5,6 +5,7 @@ use std::fmt;
 use crate::avro::AvroSchema;
 use crate::json::JsonSchema;
 use crate::limits::{IMPORTED_BYTES_MAX, IMPORTS_MAX, TEXT_BYTES_MAX};
+use crate::memory::HeapSize;
 use crate::protobuf::ProtobufSchema;
 use crate::{Budget, Comparison, PayloadError, Policy, SchemaError, TooComplex};
 
@@ -112,6 +113,17 @@ impl Schema {
             Parsed::Json(_) => SchemaType::Json,
             Parsed::Protobuf(_) => SchemaType::Protobuf,
         }
+    }
+
+    /// An estimate of the schema's memory, for the limit of a cache. It includes room for the patterns of a JSON
+    /// schema, which are compiled on first use, and so never changes. It takes time linear in the schema's size.
+    pub fn memory_bytes(&self) -> usize {
+        let heap_bytes = match &self.0 {
+            Parsed::Avro(schema) => schema.heap_bytes(),
+            Parsed::Json(schema) => schema.heap_bytes(),
+            Parsed::Protobuf(schema) => schema.heap_bytes(),
+        };
+        size_of::<Self>() + heap_bytes
     }
 
     /// The text that Confluent's registry stores for this schema. Parsing and rendering it again does not change it.

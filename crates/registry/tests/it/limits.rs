@@ -139,6 +139,26 @@ fn bounds_the_work_for_many_large_versions() {
 }
 
 #[test]
+fn cache_counts_the_memory_of_short_schemas() {
+    let mut registry = Registry::default();
+    let ids = 1..=50;
+    for id in ids.clone() {
+        let schema = json!({"pattern": format!("^{id}[^a]{{9000}}b")}).to_string();
+        store(&mut registry, "s", id, &json!({"id": id, "schemaType": "JSON", "schema": schema}));
+    }
+
+    let compile = |id: usize| {
+        let stored = registry.state.find(SchemaKey::Id(SchemaId(id.try_into().unwrap()))).unwrap();
+        Arc::downgrade(&registry.cache.compile(&registry.state, stored).unwrap())
+    };
+    let compiled: Vec<_> = ids.map(compile).collect();
+
+    let kept: Vec<_> = compiled.iter().filter_map(|it| it.upgrade()).collect();
+    assert!((1..compiled.len()).contains(&kept.len()));
+    assert!(kept.iter().map(|it| it.memory_bytes()).sum::<usize>() <= CACHED_BYTES_MAX);
+}
+
+#[test]
 fn cache_evicts_what_was_not_used() {
     let mut registry = Registry::default();
     let metadata = json!({"sensitive": ["x".repeat(1 << 20)]});

@@ -7,6 +7,7 @@ use std::fmt::{self, Write};
 
 use crate::SchemaError;
 use crate::limits::DEPTH_MAX;
+use crate::memory::{HeapSize, heap_size_of_fields};
 
 /// Jackson's limit, beyond which Java clients cannot parse the schema.
 const NUMBER_BYTES_MAX: usize = 1000;
@@ -358,5 +359,20 @@ impl fmt::Display for Quoted<'_> {
             }?;
         }
         f.write_char('"')
+    }
+}
+
+heap_size_of_fields! {
+    Member { key, value }
+}
+
+impl HeapSize for Json {
+    fn heap_bytes(&self) -> usize {
+        match self {
+            Self::Null | Self::Bool(_) | Self::Double(_) => 0,
+            Self::Integer(text) | Self::String(text) => text.heap_bytes(),
+            Self::Array(items) => items.heap_bytes(),
+            Self::Object(members) => members.heap_bytes(),
+        }
     }
 }

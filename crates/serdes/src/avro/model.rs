@@ -5,6 +5,7 @@ use std::collections::{HashMap, HashSet};
 use super::document::{Json, Member};
 use super::message::quote;
 use super::names::Name;
+use crate::memory::{HeapSize, heap_size_of_fields};
 
 /// The types of a schema and of its imports.
 #[derive(Debug, Default)]
@@ -177,4 +178,29 @@ pub(super) struct Enum {
     pub(super) symbol_set: HashSet<String>,
     /// In a stored schema, this may be none of the symbols.
     pub(super) default: Option<String>,
+}
+
+heap_size_of_fields! {
+    Types { 0 }
+    TypeId {}
+    Type { kind, declaration, properties }
+    Declaration { name, doc, aliases }
+    Record { fields, positions }
+    Field { name, doc, default, aliases, properties }
+    Enum { symbols, symbol_set, default }
+}
+
+impl HeapSize for Kind {
+    fn heap_bytes(&self) -> usize {
+        match self {
+            Self::Record(record) => record.heap_bytes(),
+            Self::Enum(values) => values.heap_bytes(),
+            Self::Union(branches) => branches.heap_bytes(),
+            Self::Primitive(_)
+            | Self::Fixed(_)
+            | Self::Array(_)
+            | Self::Map(_)
+            | Self::Undefined => 0,
+        }
+    }
 }

@@ -1,6 +1,7 @@
 //! The names of records, enums and fixed types.
 
 use super::model::Primitive;
+use crate::memory::heap_size_of_fields;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Name {
@@ -44,4 +45,8 @@ impl Name {
 pub(super) fn is_identifier(text: &str) -> bool {
     text.starts_with(|it: char| !it.is_ascii_digit())
         && text.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'_')
+}
+
+heap_size_of_fields! {
+    Name { full }
 }

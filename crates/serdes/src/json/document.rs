@@ -7,6 +7,7 @@ use std::iter;
 
 use super::decimal::Decimal;
 use super::parser::read_escape;
+use crate::memory::{HeapSize, heap_size_of_fields};
 
 #[derive(Debug)]
 pub(super) struct Document<'t> {
@@ -185,4 +186,18 @@ fn unescape(mut escaped: &str) -> Cow<'_, str> {
 
     text.push_str(escaped);
     Cow::Owned(text)
+}
+
+heap_size_of_fields! {
+    Token {}
+}
+
+impl HeapSize for Document<'_> {
+    fn heap_bytes(&self) -> usize {
+        let text_bytes = match &self.text {
+            Cow::Borrowed(_) => 0,
+            Cow::Owned(text) => text.heap_bytes(),
+        };
+        text_bytes + self.tokens.heap_bytes()
+    }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::document::{Document, Value};
 use super::pattern::{PatternId, Patterns};
+use crate::memory::heap_size_of_fields;
 
 #[derive(Debug)]
 pub(super) struct Graph {
@@ -224,4 +225,22 @@ pub(super) struct DynamicReference {
     pub(super) target: NodeId,
     /// The target's dynamic anchor. The outermost resource being evaluated that has this anchor replaces the target.
     pub(super) anchor: Option<String>,
+}
+
+heap_size_of_fields! {
+    Graph { documents, nodes, dynamic_anchors, patterns }
+    NodeId {}
+    ResourceId {}
+    Type {}
+    Node { types, constant, enumeration, number, string, array, object, applicators, format }
+    Types { allowed }
+    ValueSet { keys }
+    NumberRules { bounds, multiple_of }
+    Bound { limit }
+    StringRules {}
+    ArrayRules { tuple }
+    ObjectRules { required, properties, patterns, dependent_required, dependent_schemas }
+    PatternProperty {}
+    Applicators { dynamic_reference, all_of, any_of, one_of }
+    DynamicReference { anchor }
 }

@@ -1,7 +1,10 @@
 //! The regular expressions of a schema, with limits on their memory and on the work of a match.
 //!
-//! A pattern is compiled on first use, within an equal share of the schema's limit. Compiling is not charged to a
-//! budget, because a payload's verdict must not depend on whether it is the first.
+//! A pattern is compiled on first use, within an equal share of the schema's limit. Room for it counts as the
+//! schema's memory from the start. Compiling is not charged to a payload's budget, because its verdict must not depend
+//! on whether it is the first.
+
+mod size;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -11,13 +14,16 @@ use regex::{Regex, RegexBuilder};
 
 use super::ecma::{self, Clause, TranslateError};
 use super::text_steps;
+use crate::memory::HeapSize;
 use crate::{Budget, TooComplex};
 
-/// The `regex` crate applies a size limit to the forward and to the reverse automaton, so twice as much may be used.
+/// The total of the size limits of one schema's patterns.
 const SCHEMA_BYTES_MAX: usize = 32 << 20;
 const PATTERN_BYTES_MAX: usize = 4 << 20;
 /// With a smaller share, a pattern's fixed overhead would exceed it. This allows 2,048 patterns.
 const PATTERN_BYTES_MIN: usize = 16 << 10;
+/// A size limit applies to each of the forward automaton, the reverse automaton and a thread's cache.
+const COPIES_PER_LIMIT: usize = 3;
 const CACHE_BYTES_MAX: usize = 128 << 10;
 /// The `regex` crate checks its size limit only after it has built a syntax tree, with these estimated sizes.
 const TREE_BYTES_PER_BYTE: usize = 32;
@@ -39,6 +45,8 @@ pub(super) struct Patterns {
 #[derive(Debug)]
 struct Pattern {
     source: Arc<str>,
+    /// The total of its clauses' size limits, if its share is large enough.
+    needed_bytes: usize,
     compiled: OnceLock<Result<Vec<Matcher>, &'static str>>,
 }
 
@@ -69,14 +77,17 @@ impl Patterns {
         if let Some(&id) = self.ids.get(source) {
             return Ok(id);
         }
-        if let Err(TranslateError::Invalid(problem)) = ecma::translate(source) {
-            return Err(problem);
-        }
+
+        let needed_bytes = match ecma::translate(source) {
+            Ok(clauses) => clauses.iter().map(needed_bytes).fold(0, usize::saturating_add),
+            Err(TranslateError::Unsupported(_)) => 0,
+            Err(TranslateError::Invalid(problem)) => return Err(problem),
+        };
 
         let id = PatternId(self.patterns.len());
         let source = Arc::<str>::from(source);
         self.ids.insert(Arc::clone(&source), id);
-        self.patterns.push(Pattern { source, compiled: OnceLock::new() });
+        self.patterns.push(Pattern { source, needed_bytes, compiled: OnceLock::new() });
         Ok(id)
     }
 
@@ -94,8 +105,8 @@ impl Patterns {
         budget.spend(text_steps(text))?;
 
         let pattern = self.patterns.get(id.0).ok_or(MatchError::Unsupported("it is unknown"))?;
-        let share_bytes = PATTERN_BYTES_MAX.min(SCHEMA_BYTES_MAX / self.patterns.len());
-        let compiled = pattern.compiled.get_or_init(|| compile(&pattern.source, share_bytes));
+        let compiled =
+            pattern.compiled.get_or_init(|| compile(&pattern.source, self.share_bytes()));
 
         for matcher in compiled.as_ref().map_err(|reason| MatchError::Unsupported(reason))? {
             let advances = matcher.active_states.saturating_mul(text.len() + 1);
@@ -110,6 +121,34 @@ impl Patterns {
 
         Ok(true)
     }
+
+    /// The total size limit of the patterns that have been compiled, which stands for the work of that.
+    pub(super) fn compiled_bytes(&self) -> usize {
+        let compiled = self.patterns.iter().filter(|it| it.compiled.get().is_some());
+        compiled.map(|it| self.limit_bytes(it)).sum()
+    }
+
+    fn limit_bytes(&self, pattern: &Pattern) -> usize {
+        pattern.needed_bytes.min(self.share_bytes())
+    }
+
+    fn share_bytes(&self) -> usize {
+        PATTERN_BYTES_MAX.min(SCHEMA_BYTES_MAX / self.patterns.len().max(1))
+    }
+}
+
+impl HeapSize for Patterns {
+    fn heap_bytes(&self) -> usize {
+        // Twice its size covers the spare capacity of the list, and once more its entry in the index.
+        let bytes = |it: &Pattern| {
+            3 * size_of::<Pattern>() + it.source.len() + COPIES_PER_LIMIT * self.limit_bytes(it)
+        };
+        self.patterns.iter().map(bytes).sum()
+    }
+}
+
+fn needed_bytes(clause: &Clause) -> usize {
+    size::automaton_bytes(&clause.regex).saturating_add(PATTERN_BYTES_MIN)
 }
 
 fn compile(source: &str, share_bytes: usize) -> Result<Vec<Matcher>, &'static str> {
@@ -129,7 +168,9 @@ fn compile_clause(clause: &Clause, bytes_max: usize) -> Result<Matcher, &'static
         return Err(TOO_LARGE);
     }
 
-    let mut builder = RegexBuilder::new(&clause.regex);
+    // For an unanchored pattern, the `regex` crate also builds tables of literals, which its size limit does not cover.
+    let mut builder = RegexBuilder::new(&format!("^(?s:.)*(?:{})", clause.regex));
+    let bytes_max = bytes_max.min(needed_bytes(clause));
     builder.size_limit(bytes_max).dfa_size_limit(bytes_max.min(CACHE_BYTES_MAX));
 
     match builder.build() {

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::memory::{HeapSize, heap_size_of_fields};
+
 pub(super) const FIELD_NUMBER_MAX: i32 = (1 << 29) - 1;
 
 #[derive(Clone, Debug, Default)]
@@ -353,4 +355,53 @@ impl Value {
 pub(super) struct Entry {
     pub(super) key: Key,
     pub(super) value: Value,
+}
+
+heap_size_of_fields! {
+    File { package, imports, options, messages, enums, extends, services }
+    FileImport { path }
+    Message { name, reserved, options, fields, oneofs, extension_ranges, extends, messages, enums }
+    Field { field_type, name, options, default, json_name }
+    Oneof { name, options, fields }
+    Range {}
+    ExtensionRanges { ranges, options }
+    Extend { extendee, fields }
+    Enum { name, reserved, options, values }
+    EnumValue { name, options }
+    Service { name, options, methods }
+    Method { name, request, response, options }
+    Argument { type_name }
+    Setting { key, path, value }
+    Key { name }
+    Entry { key, value }
+}
+
+impl HeapSize for FieldType {
+    fn heap_bytes(&self) -> usize {
+        match self {
+            Self::Named(name) => name.heap_bytes(),
+            Self::Map { key, value } => key.heap_bytes() + value.heap_bytes(),
+            Self::Group(group) => group.heap_bytes(),
+        }
+    }
+}
+
+impl HeapSize for Reserved {
+    fn heap_bytes(&self) -> usize {
+        match self {
+            Self::Numbers(_) => 0,
+            Self::Name(name) => name.heap_bytes(),
+        }
+    }
+}
+
+impl HeapSize for Value {
+    fn heap_bytes(&self) -> usize {
+        match self {
+            Self::Word(word) => word.heap_bytes(),
+            Self::Text(bytes) => bytes.heap_bytes(),
+            Self::Map(entries) => entries.heap_bytes(),
+            Self::List(items) => items.heap_bytes(),
+        }
+    }
 }

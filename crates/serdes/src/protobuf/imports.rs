@@ -5,11 +5,18 @@ use std::collections::BTreeMap;
 use super::ast::{File, ImportKind};
 use super::table::BUILT_IN_FILES;
 use super::{parse, read_file};
+use crate::memory::HeapSize;
 use crate::{Import, Origin, SchemaError};
+
+/// The syntax trees of all imports are in memory at once, and can be a hundred times as large as their texts.
+const TREE_BYTES_MAX: usize = 96 << 20;
 
 /// Parsed files by their path.
 #[derive(Default)]
-pub(super) struct Imported(BTreeMap<String, File>);
+pub(super) struct Imported {
+    files: BTreeMap<String, File>,
+    tree_bytes: usize,
+}
 
 impl Imported {
     /// Loads `paths` and all that they import. A reference takes precedence over a built-in file. Paths that are neither
@@ -36,8 +43,20 @@ impl Imported {
 
             let file = file.map_err(|error| in_import(&path, error))?;
             paths.extend(file.imports.iter().map(|it| it.path.clone()));
-            self.0.insert(path, file);
+            self.insert(path, file)?;
         }
+        Ok(())
+    }
+
+    fn insert(&mut self, path: String, file: File) -> Result<(), SchemaError> {
+        self.tree_bytes += file.heap_bytes();
+        if self.tree_bytes > TREE_BYTES_MAX {
+            return Err(SchemaError::TooLarge(format!(
+                "the imports take more than {TREE_BYTES_MAX} bytes of memory; import fewer definitions"
+            )));
+        }
+
+        self.files.insert(path, file);
         Ok(())
     }
 
@@ -48,11 +67,11 @@ impl Imported {
     }
 
     pub(super) fn contains(&self, path: &str) -> bool {
-        self.0.contains_key(path)
+        self.files.contains_key(path)
     }
 
     pub(super) fn files(&self) -> impl Iterator<Item = &File> {
-        self.0.values()
+        self.files.values()
     }
 
     /// Follows files that define no type and have one public import. `None` if `file` is not such a file.
@@ -60,14 +79,14 @@ impl Imported {
         let is_empty = |it: &File| it.messages.is_empty() && it.enums.is_empty();
 
         // The bound ends a cycle.
-        for _ in 0..self.0.len() {
+        for _ in 0..self.files.len() {
             let mut public = file.imports.iter().filter(|it| it.kind == ImportKind::Public);
             let import = public.next()?;
             if !is_empty(file) || public.next().is_some() {
                 return None;
             }
 
-            file = self.0.get(&import.path)?;
+            file = self.files.get(&import.path)?;
             if !is_empty(file) {
                 return Some(file);
             }

@@ -21,8 +21,13 @@ pub(super) struct Linked {
 }
 
 pub(super) fn link(file: &File, imported: &Imported) -> Result<Linked, SchemaError> {
-    let mut linker =
-        Linker { types: Types::new(), pending: Vec::new(), name_bytes: 0, duplicate: None };
+    let mut linker = Linker {
+        types: Types::new(),
+        pending: Vec::new(),
+        extends: Vec::new(),
+        name_bytes: 0,
+        duplicate: None,
+    };
 
     let reexported = imported.reexported_by(file);
     for import in imported.files() {
@@ -39,6 +44,8 @@ pub(super) fn link(file: &File, imported: &Imported) -> Result<Linked, SchemaErr
         linker.types.indexed_messages = linker.types.messages.clone();
     }
 
+    linker.count_extendees()?;
+
     let mut has_unknown_type = false;
     for pending in mem::take(&mut linker.pending) {
         linker.define(&pending)?;
@@ -51,6 +58,7 @@ pub(super) fn link(file: &File, imported: &Imported) -> Result<Linked, SchemaErr
 struct Linker<'a> {
     types: Types,
     pending: Vec<Pending<'a>>,
+    extends: Vec<ScopedExtend<'a>>,
     /// The total length of the full names of all definitions and references.
     name_bytes: usize,
     duplicate: Option<String>,
@@ -63,10 +71,15 @@ struct Pending<'a> {
     source: Source<'a>,
 }
 
+struct ScopedExtend<'a> {
+    scope: NodeId,
+    extend: &'a Extend,
+}
+
 enum Source<'a> {
     Message(&'a Message),
     MapEntry { key: &'a str, value: &'a str },
-    Extension { extendee: &'a str, field: &'a Field },
+    Extension(&'a Field),
 }
 
 impl<'a> Linker<'a> {
@@ -159,15 +172,13 @@ impl<'a> Linker<'a> {
         extends: &'a [Extend],
         features: Features,
     ) -> Result<(), SchemaError> {
-        for Extend { extendee, fields } in extends {
-            for field in fields {
+        for extend in extends {
+            self.extends.push(ScopedExtend { scope, extend });
+
+            for field in &extend.fields {
                 self.declare_implied(scope, field, features)?;
                 let id = self.add(scope, &field.name, NodeKind::Extension)?;
-                self.pending.push(Pending {
-                    id,
-                    features,
-                    source: Source::Extension { extendee, field },
-                });
+                self.pending.push(Pending { id, features, source: Source::Extension(field) });
             }
         }
         Ok(())
@@ -191,8 +202,23 @@ impl<'a> Linker<'a> {
         Ok(id)
     }
 
+    /// A descriptor repeats the extended type in every field. Resolving it can take thousands of lookups, so that
+    /// happens once for each block.
+    fn count_extendees(&mut self) -> Result<(), SchemaError> {
+        for ScopedExtend { scope, extend } in mem::take(&mut self.extends) {
+            let id = self.types.resolve(scope, &extend.extendee).node();
+            let name = id.map_or(&extend.extendee, |id| &self.types[id].full_name);
+            self.count_name_bytes(name.len() * extend.fields.len())?;
+        }
+        Ok(())
+    }
+
     fn count_name(&mut self, id: Option<NodeId>) -> Result<(), SchemaError> {
-        self.name_bytes += id.map_or(0, |id| self.types[id].full_name.len());
+        self.count_name_bytes(id.map_or(0, |id| self.types[id].full_name.len()))
+    }
+
+    fn count_name_bytes(&mut self, bytes: usize) -> Result<(), SchemaError> {
+        self.name_bytes += bytes;
         if self.name_bytes > EXPANDED_BYTES_MAX {
             let message = format!(
                 "the full names of the types and their uses exceed {EXPANDED_BYTES_MAX} bytes"
@@ -215,10 +241,7 @@ impl<'a> Linker<'a> {
                 .iter()
                 .map(|it| self.member(id, it, features))
                 .collect(),
-            Source::Extension { extendee, field } => {
-                self.count_name(self.types.resolve(outer, extendee).node())?;
-                vec![self.member(outer, field, features)]
-            }
+            Source::Extension(field) => vec![self.member(outer, field, features)],
         };
 
         for (position, member) in members.iter_mut().enumerate() {

@@ -7,6 +7,7 @@ use std::ops::{Index, IndexMut};
 use super::ast::{Field, FieldType, Label, Value};
 use super::literal;
 use super::scalar::Scalar;
+use crate::memory::heap_size_of_fields;
 
 #[derive(Debug)]
 pub(super) struct Types {
@@ -278,4 +279,11 @@ impl Kind {
             _ => None,
         }
     }
+}
+
+heap_size_of_fields! {
+    Types { nodes, messages, indexed_messages }
+    NodeId {}
+    Node { full_name, children, messages, fields, oneofs, values }
+    Member { name, type_name, default }
 }

@@ -117,6 +117,16 @@ fn long_namespace_is_not_multiplied() {
 }
 
 #[test]
+fn memory_counts_full_names() {
+    let aliases = join(100, |index| format!(r#""a{index}""#));
+    let namespace = "n".repeat(10_000);
+    let text =
+        format!(r#"{{"type":"fixed","name":"{namespace}.F","size":1,"aliases":[{aliases}]}}"#);
+
+    assert!(stored(&text).memory_bytes() > 100 * namespace.len());
+}
+
+#[test]
 fn text_that_outgrows_the_limit_when_stored_is_rejected() {
     let doc = "d".repeat(TEXT_BYTES_MAX - 1000);
     let numbers = join(200, |_| "1e6".to_owned());

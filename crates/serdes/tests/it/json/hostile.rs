@@ -176,6 +176,50 @@ fn patterns_share_a_limit_on_memory() {
 }
 
 #[test]
+fn patterns_fit_in_the_room_that_is_counted_for_them() {
+    for atom in [
+        "a",
+        ".",
+        "[^a]",
+        "[^]",
+        "[]",
+        r"\\S",
+        r"\\W",
+        r"[\\s\\D]",
+        r"\\b",
+        "(a|bc|)",
+        "((a*b?){3,})",
+        "\u{10000}",
+        "[\u{81}-\u{10fffe}]",
+        "[^\u{801}\u{10001}\u{20002}]",
+        r"\\p{L}",
+        r"\\P{Cn}",
+        r"\\p{Grapheme_Base}",
+        r"[^\\p{Lu}\\p{Mn}]",
+    ] {
+        let count = if atom.contains(['p', 'P']) { 3 } else { 200 };
+        let schema = parse(&format!("{{'pattern':'x{atom}{{1,{count}}}'}}"));
+
+        assert_mentions(&validate(&schema, "''").unwrap_err().to_string(), "does not match");
+    }
+
+    assert!(parse("{'pattern':'^[a-z]+-[0-9]{4}$'}").memory_bytes() < 100 << 10);
+    assert!(parse("{'pattern':'.{3000}'}").memory_bytes() > 4 << 20);
+}
+
+#[test]
+fn comparison_pays_for_compiling_patterns() {
+    let writer = parse("{'properties':{'a':{}}}");
+    let is_within_budget = |pattern: &str| {
+        let reader = parse(&format!("{{'patternProperties':{{'{pattern}':{{}}}}}}"));
+        reader.compare_as_reader(&writer, Policy::Strict, &mut Budget::new(5000)).is_ok()
+    };
+
+    assert!(is_within_budget("^x.{2}y"));
+    assert!(!is_within_budget("^x.{200}y"));
+}
+
+#[test]
 fn texts_that_grow_when_compiled_are_limited() {
     let base = "a".repeat(100_000);
     let ids = list(200, &|it| format!("{{'$id':'{it}'}}"));

@@ -130,6 +130,24 @@ fn expansion_is_limited() {
     }
 }
 
+#[test]
+fn undefined_extended_type_is_not_multiplied() {
+    let fields = many(|it| format!("M a{it} = 1; M b{it} = 1;"));
+    let text = format!("extend {} {{ {fields} }}", "p".repeat(1_000));
+
+    assert!(matches!(parse(&text, &[], Origin::Stored), Err(SchemaError::TooLarge(_))));
+}
+
+#[test]
+fn memory_of_imports_is_limited_and_counted() {
+    let text = format!("option a = {}1{};", "{a".repeat(98) + ":", "}".repeat(98)).repeat(1_200);
+    let imports = ["a", "b", "c", "d"].map(|name| Import::new(name, &text));
+    let error = parse("import 'a'; import 'b'; import 'c'; import 'd';", &imports, Origin::New);
+
+    assert!(error.unwrap_err().to_string().contains("bytes of memory"));
+    assert!(schema("import 'confluent/meta.proto';").memory_bytes() > 50_000);
+}
+
 fn exercise(schema: &Schema) {
     assert!(!serialized(schema).is_empty());
     assert!(compare(schema, schema).is_compatible());
