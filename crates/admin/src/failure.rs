@@ -168,7 +168,8 @@ fn registry_hint(error: &RegistryError) -> Option<&'static str> {
         ),
         _ if error.status() == Some(401) => Some(
             "Set the client config basic.auth.user.info=USER:PASSWORD or bearer.auth.token, or reuse the SASL \
-             password with basic.auth.credentials.source=SASL_INHERIT.",
+             password with basic.auth.credentials.source=SASL_INHERIT. These are not used if --registry differs \
+             from the client config schema.registry.url.",
         ),
         _ => None,
     }

@@ -12,6 +12,7 @@ use ottla_types::Secret;
 use crate::args::ConnectionArgs;
 use crate::client_config::{Properties, librdkafka};
 use crate::connect::{build_client_options, create_admin};
+use crate::terminal::Terminal;
 
 const URL_KEY: &str = "schema.registry.url";
 const BASIC_SOURCE_KEY: &str = "basic.auth.credentials.source";
@@ -34,8 +35,9 @@ impl RegistryArgs {
     pub(crate) async fn client(
         &self,
         connection: &ConnectionArgs,
+        terminal: Terminal,
     ) -> Result<RegistryClient, Failure> {
-        let properties = self.applicable_configs(connection);
+        let properties = self.applicable_configs(connection, terminal);
         let url = self.registry.as_deref().or_else(|| value(&properties, URL_KEY));
 
         let mut options = match url {
@@ -60,7 +62,7 @@ impl RegistryArgs {
     }
 
     /// No configs if they are for another registry than `--registry`, which must not receive its credentials.
-    fn applicable_configs(&self, connection: &ConnectionArgs) -> Properties {
+    fn applicable_configs(&self, connection: &ConnectionArgs, terminal: Terminal) -> Properties {
         let properties = &connection.configs.properties;
         let (Some(named), Some(configured)) = (&self.registry, value(properties, URL_KEY)) else {
             return properties.clone();
@@ -70,10 +72,24 @@ impl RegistryArgs {
             let url = url.trim().trim_end_matches('/');
             configured.split(',').any(|it| it.trim().trim_end_matches('/') == url)
         };
-        if named.split(',').all(is_configured) { properties.clone() } else { Properties::new() }
+        if named.split(',').all(is_configured) {
+            return properties.clone();
+        }
+
+        let keys = properties.keys().map(String::as_str);
+        let dropped = Vec::from_iter(keys.filter(|key| is_registry_security_key(key)));
+        if !dropped.is_empty() {
+            terminal.warn(format!(
+                "--registry differs from {URL_KEY}, so these client configs are not used: {}; to use them, \
+                 replace --registry with -X {URL_KEY}=URL",
+                dropped.join(", ")
+            ));
+        }
+        Properties::new()
     }
 
-    /// Any TLS setting for the registry replaces all of those that it would inherit from the Kafka connection.
+    /// Any `schema.registry.ssl.*` config replaces all TLS settings that the registry would inherit from the Kafka
+    /// connection. `--registry-ca-file` replaces only the trust store.
     fn apply_tls(
         &self,
         options: &mut RegistryOptions,
@@ -84,13 +100,7 @@ impl RegistryArgs {
             Some((key.to_owned(), value.clone()))
         });
         let mut tls = Properties::from_iter(own);
-
-        if let Some(path) = &self.registry_ca_file {
-            tls.retain(|key, _| !key.starts_with("ssl.truststore."));
-            tls.insert("ssl.ca.location".to_owned(), path.display().to_string());
-            options.ca_file = Some(path.clone());
-        }
-        if tls.is_empty() {
+        if tls.is_empty() && self.registry_ca_file.is_none() {
             return Ok(());
         }
 
@@ -98,8 +108,23 @@ impl RegistryArgs {
             let cause = ottla_types::format_with_causes(error);
             Failure::usage(format!("invalid TLS settings for the schema registry: {cause}"))
         };
+        let is_inherited = tls.is_empty() && options.tls.is_some();
+        if is_inherited {
+            tls.clone_from(properties);
+        }
         tls.insert("security.protocol".to_owned(), "SSL".to_owned());
-        librdkafka::convert_security(&mut tls).map_err(|error| invalid(&error))?;
+
+        if let Some(path) = &self.registry_ca_file {
+            tls.retain(|key, _| !key.starts_with("ssl.truststore.") && !key.starts_with("ssl.ca."));
+            tls.insert("ssl.truststore.type".to_owned(), "PEM".to_owned());
+            tls.insert("ssl.truststore.location".to_owned(), path.display().to_string());
+            options.ca_file = Some(path.clone());
+        }
+
+        // The configs of the Kafka connection are converted already.
+        if !is_inherited {
+            librdkafka::convert_security(&mut tls).map_err(|error| invalid(&error))?;
+        }
         options.tls = Security::from_properties(&tls).map_err(|error| invalid(&error))?.tls;
         Ok(())
     }
@@ -140,6 +165,12 @@ fn sasl_user_info(connection: &ConnectionArgs) -> Result<Secret, Failure> {
     login.as_ref().and_then(RegistryOptions::user_info_of).ok_or_else(|| {
         Failure::usage(format!("{BASIC_SOURCE_KEY}=SASL_INHERIT needs a PLAIN or SCRAM user"))
     })
+}
+
+fn is_registry_security_key(key: &str) -> bool {
+    let prefixes = ["basic.auth.", "bearer.auth.", "schema.registry."];
+
+    key != URL_KEY && prefixes.iter().any(|prefix| key.starts_with(prefix))
 }
 
 fn value<'a>(properties: &'a Properties, key: &str) -> Option<&'a str> {

@@ -6,6 +6,7 @@
 mod avro;
 mod avro_encode;
 mod avro_logical;
+mod json_numbers;
 mod json_path;
 mod known_imports;
 mod proto_source;

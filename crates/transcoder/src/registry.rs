@@ -12,7 +12,8 @@ use tokio::time::Instant;
 
 use crate::conversion::{References, SchemaText};
 use crate::{
-    RegistryClient, RegistryError, SchemaDecoder, SchemaId, SubjectSchema, encode_segment,
+    RecordPart, RegistryClient, RegistryError, SchemaDecoder, SchemaId, SubjectSchema,
+    encode_segment,
 };
 
 const CACHED_SCHEMAS_MAX: usize = 256;
@@ -25,9 +26,16 @@ pub struct SchemaRegistry {
     client: RegistryClient,
     cached_bytes_max: usize,
     /// Each result with the time at which it was loaded.
-    cache: Mutex<HashMap<SchemaId, (Lookup, Instant)>>,
+    cache: Mutex<HashMap<SchemaKey, (Lookup, Instant)>>,
     /// The latest failure to reach the registry. It applies to all ids, so that a scan waits only once.
     outage: Mutex<Option<(RegistryError, Instant)>>,
+}
+
+/// The schema that a record names. Each context has its own ids, and the subject tells the registry which is meant.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct SchemaKey {
+    id: SchemaId,
+    subject: String,
 }
 
 /// The decoder for a schema id, or why there is none.
@@ -38,6 +46,8 @@ pub type Lookup = Result<Arc<SchemaDecoder>, RegistryError>;
 struct Document {
     /// Absent if the schema was requested by its id.
     id: Option<u32>,
+    /// With its context. It may be absent in the default context.
+    subject: Option<String>,
     schema: String,
     /// Absent for Avro.
     schema_type: Option<String>,
@@ -57,6 +67,13 @@ struct Pending {
     subject: String,
     text: String,
     references: std::vec::IntoIter<Reference>,
+}
+
+impl SchemaKey {
+    /// The key for an id in this part of a record of `topic`.
+    pub fn new(id: SchemaId, topic: &str, part: RecordPart) -> Self {
+        Self { id, subject: format!("{topic}-{}", part.name()) }
+    }
 }
 
 impl SchemaRegistry {
@@ -89,9 +106,9 @@ impl SchemaRegistry {
     }
 
     /// The result of an earlier [`Self::load`], if it is still valid.
-    pub fn cached(&self, id: SchemaId) -> Option<Lookup> {
+    pub fn cached(&self, key: &SchemaKey) -> Option<Lookup> {
         let is_recent = |at: &Instant| at.elapsed() < RETRY_BACKOFF;
-        let cached = self.cache.lock().get(&id).cloned();
+        let cached = self.cache.lock().get(key).cloned();
 
         if let Some((lookup, _)) = cached.filter(|(it, at)| it.is_ok() || is_recent(at)) {
             return Some(lookup);
@@ -99,12 +116,12 @@ impl SchemaRegistry {
         self.outage.lock().clone().filter(|(_, at)| is_recent(at)).map(|(error, _)| Err(error))
     }
 
-    /// Fetches the schema with this id, and caches the result.
+    /// Fetches the schema, and caches the result.
     ///
     /// # Errors
     /// See [`Self::subject`].
-    pub async fn load(&self, id: SchemaId) -> Lookup {
-        let lookup = self.fetch(id).await.map(Arc::new);
+    pub async fn load(&self, key: SchemaKey) -> Lookup {
+        let lookup = self.fetch(&key).await.map(Arc::new);
         if let Err(error @ RegistryError::Unreachable { .. }) = &lookup {
             *self.outage.lock() = Some((error.clone(), Instant::now()));
         }
@@ -118,28 +135,53 @@ impl SchemaRegistry {
             let victim = cache
                 .iter()
                 .min_by_key(|(_, (lookup, at))| (lookup.is_ok(), *at))
-                .map(|(id, _)| *id);
-            let Some((evicted, _)) = victim.and_then(|id| cache.remove(&id)) else { break };
+                .map(|(key, _)| key.clone());
+            let Some((evicted, _)) = victim.and_then(|key| cache.remove(&key)) else { break };
             bytes -= size(&evicted);
         }
 
-        cache.insert(id, (lookup.clone(), Instant::now()));
+        cache.insert(key, (lookup.clone(), Instant::now()));
         lookup
     }
 
-    async fn fetch(&self, id: SchemaId) -> Result<SchemaDecoder, RegistryError> {
-        let path = match id {
-            SchemaId::Number(_) => format!("schemas/ids/{id}"),
-            SchemaId::Guid(_) => format!("schemas/guids/{id}"),
-        };
-        let mut document = self.get(&path).await?;
+    async fn fetch(&self, key: &SchemaKey) -> Result<SchemaDecoder, RegistryError> {
+        let mut document = self.get_by_id(key).await?;
+        let subject = document.subject.take().unwrap_or_default();
 
         let schema_type = document.schema_type()?;
         if schema_type == SchemaType::Json {
             // Its payloads are read without it.
             document.references = None;
         }
-        Ok(SchemaDecoder::new(schema_type, self.with_references(document, "").await?))
+        Ok(SchemaDecoder::new(schema_type, self.with_references(document, &subject).await?))
+    }
+
+    async fn get_by_id(&self, key: &SchemaKey) -> Result<Document, RegistryError> {
+        let path = match key.id {
+            id @ SchemaId::Number(_) => format!("schemas/ids/{id}"),
+            id @ SchemaId::Guid(_) => return self.get_by_guid(id).await,
+        };
+
+        match self.get(&format!("{path}?subject={}", encode_segment(&key.subject))).await {
+            // The schema's subject need not be named after the topic, and a registry may take it as a filter.
+            Err(error) if error.status() == Some(404) => self.get(&path).await,
+            result => result,
+        }
+    }
+
+    /// A GUID has no context, so its references are resolved in the first context that has it.
+    async fn get_by_guid(&self, guid: SchemaId) -> Result<Document, RegistryError> {
+        let path = format!("schemas/guids/{guid}");
+        let mut document = self.get(&path).await?;
+        if document.subject.is_some() || document.references.as_ref().is_none_or(Vec::is_empty) {
+            return Ok(document);
+        }
+
+        let ids = self.client.request("GET", &format!("{path}/ids"), None).await?.body;
+        let context = ids.pointer("/0/context").and_then(|it| it.as_str());
+
+        document.subject = context.filter(|it| *it != ".").map(|it| format!(":{it}:"));
+        Ok(document)
     }
 
     /// Fetches all direct and indirect references of a schema in `subject`, depth first.

@@ -145,11 +145,15 @@ impl ConsumeArgs {
         Ok(Printer::new(format, terminal))
     }
 
-    async fn decoder(&self, connection: &ConnectionArgs) -> Result<Option<RecordDecoder>, Failure> {
+    async fn decoder(
+        &self,
+        connection: &ConnectionArgs,
+        terminal: Terminal,
+    ) -> Result<Option<RecordDecoder>, Failure> {
         let Some(parts) = self.decode else {
             return self.registry.reject_unused("--decode").map(|()| None);
         };
-        Ok(Some(RecordDecoder::new(parts, self.registry.client(connection).await?)))
+        Ok(Some(RecordDecoder::new(parts, self.registry.client(connection, terminal).await?)))
     }
 
     fn is_bounded(&self, range: &OffsetRange) -> bool {
@@ -165,7 +169,7 @@ pub(crate) async fn run(
     let mut printer = args.printer(terminal)?;
     let settings = args.settings(connection, terminal)?;
     let range = args.range(settings.consumer.reset)?;
-    printer.decoder = Box::pin(args.decoder(connection)).await?;
+    printer.decoder = Box::pin(args.decoder(connection, terminal)).await?;
 
     let admin = &Admin::new(start_client(settings.client.clone(), connection));
     let subscription = &Subscription::resolve(admin, &args, !args.is_bounded(&range)).await?;

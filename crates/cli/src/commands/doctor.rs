@@ -84,7 +84,7 @@ pub(crate) async fn run(
     let configured_url = configs.get("schema.registry.url").filter(|url| !url.trim().is_empty());
     let RegistryArgs { registry: url, registry_ca_file } = &args.registry;
     if url.is_some() || registry_ca_file.is_some() || configured_url.is_some() {
-        doctor.add_registry(args.registry.client(&connection).await?);
+        doctor.add_registry(args.registry.client(&connection, terminal).await);
     }
 
     let report = match choose_brokers(&args, &connection, &doctor) {

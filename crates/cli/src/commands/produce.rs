@@ -168,7 +168,8 @@ pub(crate) async fn run(
             .warn("the client configs set acks=0, so rejected or lost records are not reported");
     }
 
-    let encoder = Box::pin(RecordEncoder::load(&args.schemas, &args.topic, connection)).await?;
+    let encoder =
+        Box::pin(RecordEncoder::load(&args.schemas, &args.topic, connection, terminal)).await?;
     let (lines, bar) = open_input(&args, terminal)?;
     let mut sender = LineProducer::new(&client, options, &args.topic, terminal);
 

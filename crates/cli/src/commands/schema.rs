@@ -71,8 +71,9 @@ enum SchemaCommand {
     Register(SchemaFileArgs),
     /// Check whether a subject would accept a schema, without registering it
     ///
-    /// Compares with the latest version, or at a transitive level with all. Exits with 10 if the schema is
-    /// incompatible. For example, in a build: `ottla schema check orders-value order.avsc`.
+    /// Compares with the latest version, or at a transitive level with all; a schema that the subject has already
+    /// passes. Exits with 10 if the schema is incompatible. For example, in a build: `ottla schema check orders-value
+    /// order.avsc`.
     Check(SchemaFileArgs),
     /// Delete a subject or one of its versions
     ///
@@ -127,7 +128,7 @@ pub(crate) async fn run(
     connection: &ConnectionArgs,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
-    let registry = &args.registry.client(connection).await?;
+    let registry = &args.registry.client(connection, terminal).await?;
 
     match args.command {
         SchemaCommand::List(args) => subjects::list(registry, args, terminal).await,

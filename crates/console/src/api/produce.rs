@@ -12,9 +12,9 @@ use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::records::{self, RecordPosition, ScanRequest, parse_partition};
+use super::schemas::VisibleRegistry;
 use super::{ApiError, ApiResult, RECORD_BODY_MAX, ensure_writable};
 use crate::records::{Output, check_export_size};
-use crate::registry;
 use crate::routes::Console;
 use crate::session::Caller;
 
@@ -115,8 +115,7 @@ async fn encode(
     choice: SchemaChoice,
 ) -> Result<Bytes, ApiError> {
     let SchemaChoice { subject, message } = choice;
-    let registry = registry::for_session(console, session).await?;
-    let schema = registry.subject(&subject, None).await.map_err(Failure::from)?;
+    let schema = VisibleRegistry::open(console, session).await?.latest(&subject).await?;
 
     let encoder = SchemaEncoder::compile(&console.transcoder, schema, message.as_deref()).await;
     let encoder =

@@ -8,7 +8,7 @@ use ottla_admin::schemas::{
     summarize_subjects,
 };
 use ottla_admin::{Exit, Failure};
-use ottla_transcoder::{RegistryClient, SchemaRegistry};
+use ottla_transcoder::{RegistryClient, SchemaRegistry, SubjectSchema};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -19,6 +19,7 @@ use crate::session::Caller;
 
 /// Twice a page of the subject table.
 const SUMMARIES_MAX: usize = 100;
+const REF_KEYWORDS: [&str; 3] = ["$ref", "$dynamicRef", "$recursiveRef"];
 
 #[derive(Deserialize)]
 #[serde(tag = "query", rename_all = "camelCase", rename_all_fields = "camelCase")]
@@ -32,12 +33,20 @@ pub(super) enum SchemasRequest {
 }
 
 /// A registry, as far as one user may see it.
-struct VisibleRegistry {
+pub(super) struct VisibleRegistry {
     registry: Arc<SchemaRegistry>,
     /// Whether it is the configured registry, and not that of the brokers.
     is_external: bool,
     /// The subjects that the user may see, if the registry cannot decide that because it sees only the console.
     permitted: Option<BTreeSet<String>>,
+}
+
+/// A field of a JSON schema whose value is a string, and so may be a URL.
+struct Keyword<'a> {
+    name: &'a str,
+    url: &'a str,
+    /// Whether the latest version has the same value in the same place.
+    is_unchanged: bool,
 }
 
 pub(super) async fn query(
@@ -68,7 +77,7 @@ pub(super) async fn query(
 }
 
 impl VisibleRegistry {
-    async fn open(console: &Console, session: &Caller<'_>) -> Result<Self, Failure> {
+    pub(super) async fn open(console: &Console, session: &Caller<'_>) -> Result<Self, Failure> {
         let registry = for_session(console, session).await?;
         let is_external = console.settings.schema_registry.is_some();
         if !is_external || session.user.is_none() {
@@ -90,6 +99,13 @@ impl VisibleRegistry {
 
     fn client_for(&self, subject: &str) -> Result<&RegistryClient, Failure> {
         if self.may_see(subject) { Ok(self.registry.client()) } else { Err(not_found(subject)) }
+    }
+
+    /// The latest version of a subject, to encode with.
+    pub(super) async fn latest(&self, subject: &str) -> Result<SubjectSchema, Failure> {
+        self.client_for(subject)?;
+
+        Ok(self.registry.subject(subject, None).await?)
     }
 
     async fn subjects(&self, with_deleted: bool) -> ApiResult {
@@ -133,7 +149,7 @@ impl VisibleRegistry {
 
         let definition = Definition::new(schema_type, schema, references);
         if self.is_external && !matches!(schema_type, "AVRO" | "PROTOBUF") {
-            reject_remote_refs(&definition)?;
+            reject_remote_refs(&definition, &latest.schema)?;
         }
         Ok(json!(check_compatibility(client, subject, &definition, false).await?))
     }
@@ -148,34 +164,60 @@ fn not_found(subject: &str) -> Failure {
 }
 
 /// Other registries download the target of a `$ref`, which would let a browser make requests from their network.
-fn reject_remote_refs(definition: &Definition) -> Result<(), Failure> {
+fn reject_remote_refs(definition: &Definition, latest: &str) -> Result<(), Failure> {
     let root: Value = serde_json::from_str(&definition.schema)
         .map_err(|error| Failure::usage(format!("the schema is not valid JSON: {error}")))?;
     let is_local = |url: &str| {
-        let document = url.split('#').next().unwrap_or_default();
+        let document = document_of(url);
         document.is_empty() || definition.references.iter().any(|it| it.name == document)
     };
 
-    let mut pending = vec![&root];
-    while let Some(value) = pending.pop() {
-        pending.extend(value.as_array().into_iter().flatten());
+    // A schema of another type has no ids.
+    let latest = serde_json::from_str(latest).unwrap_or_default();
+    let keywords = find_keywords(&root, &latest);
+    let has_outside_ref = keywords
+        .iter()
+        .any(|it| REF_KEYWORDS.contains(&it.name) && !document_of(it.url).is_empty());
 
-        for (key, value) in value.as_object().into_iter().flatten() {
-            let is_allowed = match (key.as_str(), value.as_str()) {
-                ("$ref" | "$dynamicRef" | "$recursiveRef", Some(url)) => is_local(url),
-                ("$schema", Some(url)) => is_standard_dialect(url),
-                // An id changes the document that a relative URL names.
-                ("$id" | "id", Some(url)) => url.starts_with('#') || root.get(key) == Some(value),
-                _ => true,
-            };
-            if !is_allowed {
-                let message = format!("the console cannot check a schema with {key} {value}");
-                return Err(Failure::usage(message).with_hint("Run `ottla schema check` instead."));
-            }
-            pending.push(value);
+    for Keyword { name, url, is_unchanged } in keywords {
+        let is_allowed = match name {
+            _ if REF_KEYWORDS.contains(&name) => is_local(url),
+            "$schema" => is_standard_dialect(url),
+            // An id changes the document that a relative URL names.
+            "$id" | "id" if has_outside_ref => url.starts_with('#') || is_unchanged,
+            "$id" | "id" => url.starts_with('#') || root.get(name).is_some_and(|it| it == url),
+            _ => true,
+        };
+        if !is_allowed {
+            let message = format!("the console cannot check a schema with {name} {url:?}");
+            return Err(Failure::usage(message).with_hint("Run `ottla schema check` instead."));
         }
     }
     Ok(())
+}
+
+fn find_keywords<'a>(root: &'a Value, latest: &Value) -> Vec<Keyword<'a>> {
+    let mut keywords = Vec::new();
+    let mut pending = vec![(root, Some(latest))];
+
+    while let Some((value, old)) = pending.pop() {
+        for (index, item) in value.as_array().into_iter().flatten().enumerate() {
+            pending.push((item, old.and_then(|it| it.get(index))));
+        }
+
+        for (name, field) in value.as_object().into_iter().flatten() {
+            let old = old.and_then(|it| it.get(name));
+            match field.as_str() {
+                Some(url) => keywords.push(Keyword { name, url, is_unchanged: old == Some(field) }),
+                None => pending.push((field, old)),
+            }
+        }
+    }
+    keywords
+}
+
+fn document_of(url: &str) -> &str {
+    url.split('#').next().unwrap_or_default()
 }
 
 fn is_standard_dialect(url: &str) -> bool {
@@ -191,6 +233,11 @@ mod tests {
         for (schema, is_accepted) in [
             (r##"{"$schema": "http://json-schema.org/draft-07/schema#", "$ref": "#/a"}"##, true),
             (r#"{"$id": "urn:a", "properties": {"$ref": {"$ref": "money.json#/b"}}}"#, true),
+            (r##"{"$id": "http://example.com/", "$ref": "#/a"}"##, true),
+            (r#"{"$id": "http://example.com/", "$ref": "money.json"}"#, false),
+            (r#"{"id": "http://example.com/", "items": {"$ref": "money.json"}}"#, false),
+            (r#"{"$id": "urn:b", "$ref": "money.json"}"#, false),
+            (r#"{"not": {"$id": "urn:b"}, "$ref": "money.json"}"#, true),
             (r#"{"anyOf": [{"$ref": "http://example.com/a"}]}"#, false),
             (r#"{"\u0024ref": "other.json"}"#, false),
             (r#"{"items": {"$id": "http://example.com/", "$ref": "money.json"}}"#, false),
@@ -199,8 +246,9 @@ mod tests {
         ] {
             let references = vec!["money.json=money:1".parse().unwrap()];
             let definition = Definition::new("JSON", schema.to_owned(), references);
+            let latest = r#"{"$id": "urn:a", "not": {"$id": "urn:b"}}"#;
 
-            assert_eq!(reject_remote_refs(&definition).is_ok(), is_accepted, "{schema}");
+            assert_eq!(reject_remote_refs(&definition, latest).is_ok(), is_accepted, "{schema}");
         }
     }
 }

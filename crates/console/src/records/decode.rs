@@ -7,7 +7,7 @@ use ottla_admin::{Exit, Failure};
 use ottla_cli_support::coordinator_records;
 use ottla_client::ConsumedRecord;
 use ottla_transcoder::{
-    Conversion, RecordPart, SchemaId, SchemaRegistry, TaggedPayload, Transcoder,
+    Conversion, RecordPart, SchemaId, SchemaKey, SchemaRegistry, TaggedPayload, Transcoder,
 };
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -284,16 +284,21 @@ impl<'a> Decoder<'a> {
                 Box::pin(json).await.map_or_else(failed, |json| Payload::decoded("protobuf", json))
             }
             (Format::Auto, _) => match TaggedPayload::find(part, &bytes, &record.headers) {
-                Ok(Some(tagged)) => Box::pin(self.decode_tagged(bytes, tagged)).await,
+                Ok(Some(tagged)) => Box::pin(self.decode_tagged(part, bytes, tagged)).await,
                 Ok(None) => Payload::raw(Some(bytes)),
                 Err(error) => failed(error),
             },
         }
     }
 
-    async fn decode_tagged(&mut self, bytes: Bytes, tagged: TaggedPayload) -> Payload {
+    async fn decode_tagged(
+        &mut self,
+        part: RecordPart,
+        bytes: Bytes,
+        tagged: TaggedPayload,
+    ) -> Payload {
         let decoded = match self.registry.get().await {
-            Ok(Some(registry)) => self.decode_with(&registry, &tagged).await,
+            Ok(Some(registry)) => self.decode_with(&registry, part, &tagged).await,
             Ok(None) => return Payload::raw(Some(bytes)),
             Err(error) => Err(error),
         };
@@ -306,14 +311,16 @@ impl<'a> Decoder<'a> {
     async fn decode_with(
         &mut self,
         registry: &SchemaRegistry,
+        part: RecordPart,
         tagged: &TaggedPayload,
     ) -> Result<Payload, String> {
-        let lookup = match registry.cached(tagged.id) {
+        let key = SchemaKey::new(tagged.id, &self.topic, part);
+        let lookup = match registry.cached(&key) {
             Some(cached) => cached,
             None if self.failed_lookups >= FAILED_LOOKUPS_MAX => {
                 return Err("too many schema lookups have failed".to_owned());
             }
-            None => registry.load(tagged.id).await.inspect_err(|_| self.failed_lookups += 1),
+            None => registry.load(key).await.inspect_err(|_| self.failed_lookups += 1),
         };
         let schema = lookup.map_err(|error| error.to_string())?;
 

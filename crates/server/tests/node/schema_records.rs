@@ -1,7 +1,7 @@
 //! Records with schemas from the broker's own registry, in `ottla produce`, `ottla consume` and the console.
 
 use anyhow::{Result, ensure};
-use ottla_testkit::{Node, NodeOptions, free_address};
+use ottla_testkit::{Node, NodeOptions, free_address, tls_store_path};
 use serde_json::{Value, json};
 
 use crate::console::{call, call_with_headers, sign_in};
@@ -114,6 +114,99 @@ fn a_record_that_is_not_decoded_is_reported_or_left_uncommitted() -> Result<()> 
         result.stdout,
         "plain\n\0\0\0\0\x63x\n{\"id\":7,\"price\":null}\n{\"id\":8,\"price\":null}\n"
     );
+    Ok(())
+}
+
+#[test]
+fn the_same_id_is_decoded_in_the_context_of_each_topic() -> Result<()> {
+    let http = free_address()?;
+    let node = node_with_schemas(&http)?;
+    let run = |line: &str, stdin: &str| check_line(node.bootstrap(), line, stdin, "");
+
+    // They get the ids 1 and 2 again.
+    let money = r#"{"type":"record","name":"Money","fields":[{"name":"cents","type":"int"}]}"#;
+    for (subject, text) in [("money", money), ("c-value --reference Money=money:1", ORDER)] {
+        let file = write_file(&node, "prod.avsc", text)?;
+        node.ottla(&format!("schema register :.prod:{subject} {file}"), "")?;
+    }
+    node.create_topic("c", 1)?;
+
+    let records = [
+        ("orders", "orders-value", r#"{"id":1,"price":{"amount":"0.05"}}"#),
+        ("c", ":.prod:c-value", r#"{"id":1,"price":{"cents":5}}"#),
+    ];
+    for (topic, subject, json) in records {
+        run(&format!("produce {topic} --value-schema={subject}"), json)?;
+
+        let shown = call(&http, "record", &record_request(topic, 0))?;
+        assert_eq!(shown["value"]["text"], json, "{shown}");
+    }
+
+    let consumed = run("consume orders c --offset :end --decode", "")?;
+    ensure!(records.iter().all(|(_, _, json)| consumed.contains(json)), "{consumed}");
+    Ok(())
+}
+
+#[test]
+fn a_ca_file_keeps_the_client_certificate_and_unused_configs_are_named() -> Result<()> {
+    let options = with_registry(&free_address()?)?.with_properties(&[
+        ("ssl.keystore.location", &tls_store_path("server.jks")),
+        ("ssl.keystore.password", "secret"),
+        ("ssl.key.password", "key-secret"),
+        ("ssl.truststore.location", &tls_store_path("trust.jks")),
+        ("ssl.truststore.password", "secret"),
+        ("ssl.client.auth", "required"),
+    ]);
+    let node = SecuredNode::start("SSL", options)?;
+
+    let ca = tls_store_path("ca.pem");
+    let client = tls_store_path("client.pem");
+    let settings = format!(
+        "security.protocol=SSL\nssl.ca.location={ca}\nssl.key.location={client}\nssl.certificate.location={client}"
+    );
+    let config = node.write_client_config("client", &[&settings])?;
+    let run = |line: &str| node.run(&config, &Vec::from_iter(line.split(' ')), "");
+
+    check_failure("a CA file", &run(&format!("schema list --registry-ca-file {ca}"))?, 0, &[])?;
+
+    let address = free_address()?;
+    let other = run(&format!(
+        "schema list -r http://{address} -X schema.registry.url=http://{address}/a -X basic.auth.user.info=a:b"
+    ))?;
+    check_failure("another registry", &other, 4, &["are not used: basic.auth.user.info;"])
+}
+
+#[test]
+fn the_console_encodes_only_with_the_external_subjects_that_a_user_sees() -> Result<()> {
+    let registry = free_address()?;
+    let options = NodeOptions::default().with_property("ottla.schema.registry.listener", &registry);
+    let external = running_node(options)?;
+    let file = write_file(&external, "money.avsc", MONEY)?;
+    for subject in ["t-value", "payroll-value"] {
+        external.ottla(&format!("schema register {subject} {file}"), "")?;
+    }
+
+    let http = free_address()?;
+    let users = format!("{PLAIN_LOGIN_MODULE} required username=ada password=hush user_ada=hush;");
+    let options = with_registry(&http)?.with_properties(&[
+        ("sasl.enabled.mechanisms", "PLAIN"),
+        ("sasl.mechanism.inter.broker.protocol", "PLAIN"),
+        ("listener.name.clients.plain.sasl.jaas.config", &users),
+        ("ottla.console.schema.registry.url", &format!("http://{registry}")),
+    ]);
+    let node = SecuredNode::start("SASL_PLAINTEXT", options)?;
+    let config =
+        node.write_client_config("ada", &[&plain_client_config("ada", "hush").join("\n")])?;
+    check_failure("a topic", &node.run(&config, &["topic", "create", "t"], "")?, 0, &[])?;
+
+    let cookie = sign_in(&http, "ada", "hush")?;
+    for (subject, expected) in [("t-value", "field amount"), ("payroll-value", "may not see it")] {
+        let request =
+            json!({"topic": "t", "line": r#"{"value":"{}"}"#, "valueSchema": {"subject": subject}});
+        let error = call_with_headers(&http, "produce", &cookie, &request).unwrap_err();
+
+        ensure!(error.to_string().contains(expected), "{subject}: {error}");
+    }
     Ok(())
 }
 

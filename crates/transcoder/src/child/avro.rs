@@ -1,4 +1,5 @@
-//! Decodes Avro to plain JSON: unions without a wrapper, decimals, dates and times as strings, and bytes in base64.
+//! Decodes Avro to plain JSON: decimals, dates and times as strings, and bytes in base64. The value of a union has a
+//! wrapper only if it would not identify its branch.
 //!
 //! Registries accept schemas that the specification forbids, so only what affects decoding is validated.
 
@@ -12,6 +13,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use chrono::{DateTime, NaiveDate, NaiveTime, SecondsFormat, TimeDelta};
 use serde_json::{Number, Value, json};
+
+use super::avro_encode::union_to_json;
 
 /// A few bytes can declare a huge array, so one record's allocations are limited.
 const ALLOCATION_MAX: usize = 32 << 20;
@@ -151,7 +154,8 @@ fn convert(datum: Datum, schema: &Schema, names: &NamesRef<'_>) -> Result<Value,
             convert(datum, names.get(name).ok_or_else(mismatch)?, names)?
         }
         (Datum::Union(at, inner), Schema::Union(union)) => {
-            convert(*inner, union.variants().get(at as usize).ok_or_else(mismatch)?, names)?
+            let branch = union.variants().get(at as usize).ok_or_else(mismatch)?;
+            union_to_json(union.variants(), at, convert(*inner, branch, names)?, names)
         }
         (Datum::Record(fields), Schema::Record(record)) => {
             let fields = fields.into_iter().zip(&record.fields);

@@ -3,6 +3,10 @@
 //! The library's own conversion is not used: it names no field in its errors, ignores unknown fields, and reads neither
 //! wrappers nor the text of logical types.
 
+mod unions;
+
+use std::collections::BTreeSet;
+
 use apache_avro::schema::{InnerDecimalSchema, NamesRef, RecordField, RecordSchema, UuidSchema};
 use apache_avro::{Schema, Uuid};
 use base64::Engine as _;
@@ -10,8 +14,10 @@ use base64::engine::general_purpose::STANDARD;
 use prost_reflect::prost::encoding::encode_varint;
 use serde_json::{Map, Value};
 
+pub(super) use self::unions::union_to_json;
 use super::avro::{AvroSchema, DEFAULT_ATTRIBUTE};
 use super::avro_logical::{decimal_bytes, parse_decimal, parse_time};
+use super::json_numbers::{EXACT_DIGITS_MAX, find_doubles};
 use super::json_path::{Step, describe_at, describe_error};
 
 /// Defaults can nest without end.
@@ -19,6 +25,8 @@ const DEPTH_MAX: usize = 256;
 
 struct Encoder<'a> {
     names: &'a NamesRef<'a>,
+    /// The bits of the doubles that may have lost digits of their text.
+    rounded: &'a BTreeSet<u64>,
     output: Vec<u8>,
     depth: usize,
     /// Whether the value is a default from the schema, where each character of a string of bytes is one byte.
@@ -37,8 +45,10 @@ type Written = Result<(), Misfit>;
 pub(super) fn encode(schema: &AvroSchema, json: &[u8]) -> Result<Vec<u8>, String> {
     let value = serde_json::from_slice(json).map_err(|error| describe_error(json, &error))?;
     let resolved = schema.resolve().map_err(|error| format!("invalid Avro schema: {error}"))?;
-    let names = resolved.get_names();
-    let mut encoder = Encoder { names, output: Vec::new(), depth: 0, is_default: false };
+
+    let rounded = find_doubles(json).into_iter().filter(|double| double.is_rounded);
+    let rounded = BTreeSet::from_iter(rounded.map(|double| double.value.to_bits()));
+    let mut encoder = Encoder::new(resolved.get_names(), &rounded);
 
     let encoded = match &schema.root {
         // Confluent's serializer writes a top-level `bytes` without a length.
@@ -49,6 +59,10 @@ pub(super) fn encode(schema: &AvroSchema, json: &[u8]) -> Result<Vec<u8>, String
 }
 
 impl<'a> Encoder<'a> {
+    fn new(names: &'a NamesRef<'a>, rounded: &'a BTreeSet<u64>) -> Self {
+        Self { names, rounded, output: Vec::new(), depth: 0, is_default: false }
+    }
+
     fn write(&mut self, schema: &'a Schema, json: &Value) -> Written {
         if self.depth == DEPTH_MAX {
             return Err(Misfit::new("it is nested too deeply".to_owned()));
@@ -71,45 +85,6 @@ impl<'a> Encoder<'a> {
             Schema::Ref { name } => self.names.get(name).copied().unwrap_or(schema),
             other => other,
         }
-    }
-
-    /// A plain value takes precedence over a wrapper, because a map or a record may look like one.
-    fn write_union(&mut self, branches: &'a [Schema], json: &Value) -> Written {
-        let mut candidates = Vec::from_iter(branches.iter().map(|it| self.resolve(it)).zip(0..));
-        let all = candidates.clone();
-        candidates.retain(|(branch, _)| matches!(branch, Schema::Null) == json.is_null());
-        if !self.is_default {
-            candidates.sort_by_key(|(branch, _)| branch_rank(branch));
-        }
-
-        let mut misfits = Vec::new();
-        for (branch, index) in candidates {
-            match self.try_branch(index, branch, json) {
-                Ok(()) => return Ok(()),
-                Err(misfit) => misfits.push(misfit),
-            }
-        }
-
-        if let Some((name, inner)) = as_wrapper(json)
-            && let Some((branch, index)) = all.iter().find(|(it, _)| has_name(it, name))
-        {
-            return self.try_branch(*index, branch, inner);
-        }
-
-        // The branch that was followed furthest is probably the intended one.
-        let is_only = misfits.len() == 1;
-        let closest = misfits.into_iter().rev().max_by_key(|misfit| misfit.path.len());
-        Err(closest.filter(|it| is_only || !it.path.is_empty()).unwrap_or_else(|| {
-            let names = Vec::from_iter(all.iter().map(|(branch, _)| type_name(branch)));
-            Misfit::expected(&format!("one of {}", names.join(", ")), json)
-        }))
-    }
-
-    fn try_branch(&mut self, index: i64, branch: &'a Schema, json: &Value) -> Written {
-        let start = self.output.len();
-
-        self.write_long(index);
-        self.write(branch, json).inspect_err(|_| self.output.truncate(start))
     }
 
     fn write_record(&mut self, record: &'a RecordSchema, given: &Map<String, Value>) -> Written {
@@ -200,6 +175,15 @@ impl<'a> Encoder<'a> {
 
         let bytes = match schema {
             _ if self.is_default => self.parse_bytes(json)?,
+            Schema::Decimal(_) if self.is_rounded(json) => {
+                return Err(Misfit::new(format!(
+                    "a decimal of more than {EXACT_DIGITS_MAX} digits must be a string"
+                )));
+            }
+            // It stores the number of digits after the point, which a double does not keep.
+            Schema::BigDecimal if json.is_f64() => {
+                return Err(Misfit::new("a big-decimal must be a string".to_owned()));
+            }
             Schema::Decimal(decimal) => decimal_bytes(decimal, json).map_err(expected)?,
             Schema::BigDecimal => {
                 let (digits, scale) =
@@ -226,6 +210,10 @@ impl<'a> Encoder<'a> {
             }
         }
         Ok(())
+    }
+
+    fn is_rounded(&self, json: &Value) -> bool {
+        json.is_f64() && json.as_f64().is_some_and(|it| self.rounded.contains(&it.to_bits()))
     }
 
     fn parse_bytes(&self, json: &Value) -> Result<Vec<u8>, Misfit> {
@@ -258,23 +246,6 @@ impl<'a> Encoder<'a> {
         let zigzag = (number << 1) ^ (number >> 63);
         encode_varint(zigzag.cast_unsigned(), &mut self.output);
     }
-}
-
-/// Branches are tried in the order of their rank, so that a value goes to a type that keeps all of it.
-fn branch_rank(branch: &Schema) -> u8 {
-    match branch {
-        Schema::Float => 2,
-        Schema::Double | Schema::Bytes | Schema::Fixed(_) | Schema::Map(_) => 1,
-        _ => 0,
-    }
-}
-
-fn as_wrapper(json: &Value) -> Option<(&String, &Value)> {
-    json.as_object().filter(|fields| fields.len() == 1)?.iter().next()
-}
-
-fn has_name(branch: &Schema, name: &str) -> bool {
-    type_name(branch) == name || branch.name().is_some_and(|own| own.name() == name)
 }
 
 /// The name of a type in a union's wrapper.

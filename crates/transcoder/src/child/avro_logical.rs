@@ -13,8 +13,6 @@ const MICROSECOND: i128 = 1_000;
 
 /// The most characters of a decimal, and its largest exponent. Parsing and scaling take quadratic time.
 const DECIMAL_DIGITS_MAX: usize = 2048;
-/// A JSON number with a fraction is parsed as a double, which may have changed any further digits.
-const EXACT_DIGITS_MAX: u64 = 15;
 
 /// The number that a date or time type stores for `text`.
 pub(super) fn parse_time(schema: &Schema, text: &str) -> Result<i64, String> {
@@ -64,9 +62,6 @@ pub(super) fn parse_decimal(json: &Value) -> Result<BigDecimal, String> {
 
     if decimal.fractional_digit_count().unsigned_abs() > DECIMAL_DIGITS_MAX as u64 {
         return Err(EXPECTED.to_owned());
-    }
-    if json.is_f64() && decimal.digits() > EXACT_DIGITS_MAX {
-        return Err(format!("a string for a decimal of more than {EXACT_DIGITS_MAX} digits"));
     }
     Ok(decimal)
 }

@@ -7,8 +7,12 @@ use prost_reflect::{
     Cardinality, DynamicMessage, FileDescriptor, MessageDescriptor, ReflectMessage as _, Value,
 };
 
+use super::json_numbers::{Double, find_doubles};
 use super::json_path::describe_error;
 use super::protobuf::{UNKNOWN_TYPE_URL, find_by_name, replace_any};
+
+/// From 2^53 on, a double lacks some integers.
+const EXACT_INTEGERS_END: f64 = 9_007_199_254_740_992.0;
 
 pub(super) struct ProtobufEncoder {
     message: MessageDescriptor,
@@ -33,14 +37,50 @@ impl ProtobufEncoder {
     }
 
     pub(super) fn encode(&self, json: &[u8]) -> Result<Vec<u8>, String> {
-        let mut deserializer = serde_json::Deserializer::from_slice(json);
-        let mut message = DynamicMessage::deserialize(self.message.clone(), &mut deserializer)
-            .and_then(|message| deserializer.end().map(|()| message))
-            .map_err(|error| describe_error(json, &error))?;
+        let mut message = self.parse(json)?;
+
+        // The library casts a double to an integer field's type, but parses a string exactly. Other fields that take a
+        // number also take a string.
+        if let Some(quoted) = quote_inexact_integers(json) {
+            self.parse(&quoted).map_err(|error| {
+                format!("{error}; write an integer in its range, without a point or an exponent")
+            })?;
+        }
 
         finish(&mut message)?;
         Ok([self.indexes.as_slice(), &message.encode_to_vec()].concat())
     }
+
+    fn parse(&self, json: &[u8]) -> Result<DynamicMessage, String> {
+        let mut deserializer = serde_json::Deserializer::from_slice(json);
+
+        DynamicMessage::deserialize(self.message.clone(), &mut deserializer)
+            .and_then(|message| deserializer.end().map(|()| message))
+            .map_err(|error| describe_error(json, &error))
+    }
+}
+
+/// Puts quotes around each number that may be parsed as another integer than its text says; `None` if there is none.
+fn quote_inexact_integers(json: &[u8]) -> Option<Vec<u8>> {
+    let is_inexact = |it: &Double| {
+        it.value.fract() == 0.0 && (it.is_rounded || it.value.abs() >= EXACT_INTEGERS_END)
+    };
+    let mut quoted = Vec::new();
+    let mut copied = 0;
+
+    for Double { range, .. } in find_doubles(json).into_iter().filter(is_inexact) {
+        for end in [range.start, range.end] {
+            quoted.extend_from_slice(json.get(copied..end)?);
+            quoted.push(b'"');
+            copied = end;
+        }
+    }
+
+    if quoted.is_empty() {
+        return None;
+    }
+    quoted.extend_from_slice(json.get(copied..)?);
+    Some(quoted)
 }
 
 /// The inverse of [`split_indexes`](super::protobuf_wire::split_indexes).

@@ -30,6 +30,11 @@ fn logical(name: &str) -> String {
 }
 
 const DECIMAL: &str = r#"{"type":"bytes","logicalType":"decimal","precision":5,"scale":2}"#;
+const EVENT: &str = r#"["null",
+    {"type":"record","name":"a.Created","fields":[{"name":"id","type":"int"}]},
+    {"type":"record","name":"a.Deleted","fields":[{"name":"id","type":"int"}]},
+    {"type":"record","name":"a.Moved","fields":[{"name":"to","type":"int"}]},
+    {"type":"map","values":"int"}]"#;
 const ORDER: &str = r#"{"type":"record","name":"Order","namespace":"shop","fields":[
     {"name":"id","type":"long"},
     {"name":"items","default":[],"type":{"type":"array","items":
@@ -56,7 +61,21 @@ fn avro_takes_back_what_it_prints() {
         (r#"["bytes","string"]"#, r#""abcd""#, b"\x02\x08abcd"),
         (r#"["float","double","long"]"#, "3", b"\x04\x06"),
         (r#"["int","double"]"#, "2.0", b"\x02\0\0\0\0\0\0\0\x40"),
-        (r#"["int",{"type":"map","values":"int"}]"#, r#"{"int":1}"#, b"\x02\x02\x06int\x02\0"),
+        (
+            r#"["int",{"type":"map","values":"int"}]"#,
+            r#"{"map":{"int":1}}"#,
+            b"\x02\x02\x06int\x02\0",
+        ),
+        (r#"["null","string","bytes"]"#, r#"{"bytes":"YQ=="}"#, b"\x04\x02a"),
+        (r#"["string","bytes",{"type":"map","values":"string"}]"#, r#"{"bytes":""}"#, b"\x02\0"),
+        (r#"["int","long"]"#, r#"{"long":1}"#, b"\x02\x02"),
+        (r#"["float","double"]"#, r#"{"float":0.1}"#, b"\0\xcd\xcc\xcc\x3d"),
+        (EVENT, "null", b"\0"),
+        (EVENT, r#"{"a.Created":{"id":1}}"#, b"\x02\x02"),
+        (EVENT, r#"{"a.Deleted":{"id":1}}"#, b"\x04\x02"),
+        (EVENT, r#"{"to":1}"#, b"\x06\x02"),
+        (EVENT, r#"{"map":{"to":1}}"#, b"\x08\x02\x04to\x02\0"),
+        (EVENT, r#"{"x":1}"#, b"\x08\x02\x02x\x02\0"),
         (DECIMAL, r#""-1.29""#, b"\x04\xff\x7f"),
         (fixed, r#""-0.1""#, b"\xff\xff\xff"),
         (&logical("bytes big-decimal"), r#""1.5""#, b"\x06\x02\x0f\x02"),
@@ -84,7 +103,10 @@ fn avro_fills_defaults_and_takes_other_spellings() {
         (ORDER, r#"{"id":1,"gift":{"shop.Item":{"doc":2}}}"#, &order(r#"{"doc":2}"#)),
         (r#"["null","string"]"#, r#"{"string":"a"}"#, r#""a""#),
         (r#"["long","float"]"#, r#"{"float":1}"#, "1.0"),
+        (EVENT, r#"{"Deleted":{"id":1}}"#, r#"{"a.Deleted":{"id":1}}"#),
         (DECIMAL, "12.5", r#""12.50""#),
+        (DECIMAL, "12.500000000000000000", r#""12.50""#),
+        (r#""double""#, "1.000000000000000001", "1.0"),
         (&logical("int date"), "1", r#""1970-01-02""#),
         (
             &logical("long timestamp-millis"),
@@ -114,6 +136,10 @@ fn avro_errors_name_the_field() {
         (r#""float""#, "1e39", "expected float"),
         (r#"{"type":"fixed","name":"F","size":2}"#, r#""AA==""#, "expected 2 bytes, found 1"),
         (DECIMAL, r#""1.234""#, "expected a decimal of at most 5 digits, 2 after the point"),
+        (EVENT, r#"{"id":1}"#, "it fits both a.Created and a.Deleted; select one"),
+        (DECIMAL, "1.000000000000000001", "a decimal of more than 15 digits must be a string"),
+        (DECIMAL, "1e-400", "a decimal of more than 15 digits must be a string"),
+        (&logical("bytes big-decimal"), "19.90", "a big-decimal must be a string"),
         (DECIMAL, r#""1000""#, "expected a decimal of at most 5 digits"),
         (DECIMAL, r#""1e999999999""#, "expected a decimal such as"),
         (&logical("int time-millis"), r#""10:00:00.0001""#, "expected a time with at most 3 "),
@@ -165,6 +191,32 @@ fn protobuf_errors_name_the_field() {
     ] {
         let error = encode_protobuf(SHOP, message, json).unwrap_err();
         assert!(error.starts_with(expected), "{json}: {error}");
+    }
+}
+
+#[test]
+fn protobuf_integers_are_exact_or_rejected() {
+    let text = r#"syntax = "proto3"; message M { uint64 u = 1; int64 i = 2; double d = 3; string s = 4; }"#;
+
+    for (field, number, is_accepted) in [
+        ("u", "18446744073709551615", true),
+        ("u", "18446744073709551616", false),
+        ("i", "-9223372036854775809", false),
+        ("i", "9007199254740993.0", false),
+        ("i", "1.23456789012345e18", false),
+        ("i", "1.000000000000000001", false),
+        ("i", "1e-400", false),
+        ("i", "1.5e3", true),
+        ("d", "18446744073709551616", true),
+    ] {
+        let json = format!(r#"{{"s":"\" 1e30","{field}":{number}}}"#);
+
+        match encode_protobuf(text, None, &json) {
+            Ok(_) => assert!(is_accepted, "{json}"),
+            Err(error) => {
+                assert!(!is_accepted && error.starts_with(&format!("field {field}: ")), "{error}");
+            }
+        }
     }
 }
 

@@ -1,12 +1,14 @@
 //! Decodes the keys and values that have a schema id to JSON, in batches.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use clap::ValueEnum;
 use ottla_admin::Failure;
 use ottla_client::ConsumedRecord;
 use ottla_transcoder::{
     BATCH_BYTES_MAX, BATCH_INPUTS_MAX, RecordPart, RegistryClient, RegistryError, SchemaId,
-    SchemaRegistry, TaggedPayload, Transcoder,
+    SchemaKey, SchemaRegistry, TaggedPayload, Transcoder,
 };
 
 const CACHED_BYTES_MAX: usize = 32 << 20;
@@ -45,8 +47,9 @@ pub(super) struct RecordDecoder {
     transcoder: Transcoder,
 }
 
-/// The keys or the values of a batch that have the same schema.
+/// The keys or the values of a batch that have the same topic and schema id.
 struct SchemaGroup {
+    topic: Arc<str>,
     part: RecordPart,
     id: SchemaId,
     /// Each with the index of its record, in order.
@@ -112,9 +115,16 @@ impl RecordDecoder {
                 };
 
                 let id = tagged.id;
-                match groups.iter_mut().find(|group| group.part == part && group.id == id) {
+                let topic = &record.topic;
+                match groups
+                    .iter_mut()
+                    .find(|it| it.part == part && it.id == id && it.topic == *topic)
+                {
                     Some(group) => group.payloads.push((index, tagged)),
-                    None => groups.push(SchemaGroup { part, id, payloads: vec![(index, tagged)] }),
+                    None => {
+                        let payloads = vec![(index, tagged)];
+                        groups.push(SchemaGroup { topic: Arc::clone(topic), part, id, payloads });
+                    }
                 }
             }
         }
@@ -140,9 +150,11 @@ impl RecordDecoder {
     async fn decode_group(&self, group: &SchemaGroup) -> Result<Vec<Decoded>, Failure> {
         let id = group.id;
         let payloads = Vec::from_iter(group.payloads.iter().map(|(_, payload)| payload));
-        let lookup = match self.registry.cached(id) {
+
+        let key = SchemaKey::new(id, &group.topic, group.part);
+        let lookup = match self.registry.cached(&key) {
             Some(cached) => cached,
-            None => self.registry.load(id).await,
+            None => self.registry.load(key).await,
         };
 
         let results = match lookup {

@@ -9,6 +9,7 @@ use ottla_transcoder::{RecordPart, SchemaEncoder, SchemaRegistry, Transcoder};
 use super::record::ParsedLine;
 use crate::args::ConnectionArgs;
 use crate::registry_args::RegistryArgs;
+use crate::terminal::Terminal;
 
 /// The options of `ottla produce` that select schemas.
 #[derive(Debug, Args)]
@@ -72,6 +73,7 @@ impl RecordEncoder {
         args: &SchemaArgs,
         topic: &str,
         connection: &ConnectionArgs,
+        terminal: Terminal,
     ) -> Result<Self, Failure> {
         let mut loaded = Self::default();
         let parts = args.parts();
@@ -80,7 +82,7 @@ impl RecordEncoder {
             return Ok(loaded);
         }
 
-        let registry = SchemaRegistry::new(args.registry.client(connection).await?, 0);
+        let registry = SchemaRegistry::new(args.registry.client(connection, terminal).await?, 0);
         for part in parts {
             let (subject, version) = split_version(args.schema(part).unwrap_or_default());
             let subject = match subject {

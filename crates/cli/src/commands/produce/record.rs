@@ -1,6 +1,6 @@
 //! Converts a line of input to a record.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -174,25 +174,53 @@ fn parse_record(
 }
 
 fn parse_with_embedded_json(line: &[u8], encoded: &[RecordPart]) -> Result<JsonRecord, String> {
-    let mut fields: Map<String, Value> =
-        serde_json::from_slice(line).map_err(|error| describe(&error))?;
+    let mut texts = split_object(line)?;
+    let mut fields = Map::new();
 
     for name in encoded.iter().map(|part| part.name()) {
-        if fields.get(&format!("{name}_base64")).is_some_and(Value::is_string) {
+        if texts.get(&format!("{name}_base64")).is_some_and(|text| text.starts_with('"')) {
             return Err(format!("--{name}-schema needs JSON in `{name}`, not `{name}_base64`"));
         }
-        if fields.contains_key(&format!("{name}_error")) {
+        if texts.contains_key(&format!("{name}_error")) {
             return Err(format!("the record has `{name}_error`, so its {name} was not decoded"));
         }
 
         // A null with a schema id was decoded from bytes, so it is no tombstone.
-        let had_schema = fields.remove(&format!("{name}_schema_id")).is_some();
-        if let Some(json) = fields.get_mut(name).filter(|json| had_schema || !json.is_null()) {
-            *json = Value::String(json.to_string());
+        let had_schema = texts.remove(&format!("{name}_schema_id")).is_some();
+        if let Some(text) = texts.remove(name) {
+            fields.insert(name.to_owned(), (had_schema || text != "null").then_some(text).into());
         }
     }
 
+    for (name, text) in texts {
+        fields.insert(name, serde_json::from_str(text).map_err(|error| describe(&error))?);
+    }
     serde_json::from_value(Value::Object(fields)).map_err(|error| describe(&error))
+}
+
+/// The text of each field of an object. Parsing and printing it again would change its numbers.
+fn split_object(line: &[u8]) -> Result<BTreeMap<String, &str>, String> {
+    serde_json::from_slice::<BTreeMap<String, IgnoredAny>>(line).map_err(|it| describe(&it))?;
+    let mut rest = str::from_utf8(line).map_err(|error| format!("invalid JSON record: {error}"))?;
+    let mut texts = BTreeMap::new();
+
+    while let Some(name) = take_value(&mut rest)
+        && let Some(text) = take_value(&mut rest)
+    {
+        texts.insert(serde_json::from_str(name).map_err(|error| describe(&error))?, text);
+    }
+    Ok(texts)
+}
+
+/// Takes the next name or value from the rest of a valid object, with the punctuation before it.
+fn take_value<'a>(rest: &mut &'a str) -> Option<&'a str> {
+    let start = rest.trim_start().strip_prefix(['{', ':', ','])?.trim_start();
+    let mut values = serde_json::Deserializer::from_str(start).into_iter::<IgnoredAny>();
+    values.next()?.ok()?;
+
+    let (text, after) = start.split_at_checked(values.byte_offset())?;
+    *rest = after;
+    Some(text)
 }
 
 fn describe(error: &serde_json::Error) -> String {
@@ -342,6 +370,12 @@ mod tests {
             ("", r#"{"value_base64":"?"}"#, "`value_base64` is not valid base64"),
             ("", r#"{"value":"v","timestamp_ms":-2}"#, "`timestamp_ms` is negative"),
             ("--value-schema", r#"{"key":"k","value":[1],"value_schema_id":3}"#, "k [1]"),
+            (
+                "--key-schema --value-schema",
+                r#" { "key" : 19.90 , "value":[123456789012345678901234567890, 1e400],"timestamp_ms":3}"#,
+                "19.90 [123456789012345678901234567890, 1e400] @3",
+            ),
+            ("--value-schema", r#"{"key":"k","value":null}"#, "k null"),
             ("--key-schema", r#"{"key":"k","value":"v"}"#, r#"\"k\" v"#),
             (
                 "--value-schema",
