@@ -58,9 +58,13 @@ impl Doctor {
         Ok(())
     }
 
-    /// Checks this schema registry with the cluster, besides those that the brokers serve.
-    pub fn add_registry(&mut self, registry: RegistryClient) {
-        self.registry = Some(registry);
+    /// Checks this schema registry with the cluster, besides those that the brokers serve. Settings that yield no
+    /// client are a failed check.
+    pub fn add_registry(&mut self, registry: Result<RegistryClient, Failure>) {
+        match registry {
+            Ok(registry) => self.registry = Some(registry),
+            Err(failure) => self.report.add_failure(schema_registry::CHECK, failure),
+        }
     }
 
     /// The address at which clients reach the checked node. `None` if it is controller-only or its config is invalid.

@@ -27,6 +27,7 @@ mod output;
 mod registry_args;
 mod run;
 mod spellings;
+mod stop_signals;
 mod table;
 mod terminal;
 mod units;
@@ -55,5 +56,6 @@ pub use ottla_cli_support::{SystemLookup, apply_java_trust_store, read_secrets, 
 pub use ottla_types::format_with_causes;
 pub use output::{OutputFormat, Render, TableRow, Text};
 pub use run::{BinaryCommand, run};
+pub use stop_signals::StopSignals;
 pub use table::Table;
 pub use terminal::{Color, Terminal};

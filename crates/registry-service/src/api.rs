@@ -94,6 +94,7 @@ impl Api {
                 "subjects": stats.subjects,
                 "versions": stats.versions,
                 "unreadable_records": stats.unreadable_records,
+                "highest_ids": highest_ids(&snapshot.state),
                 "takeover_obstacles": snapshot.state.takeover_obstacles(),
                 "handback_warnings": snapshot.state.handback_warnings(),
                 "problem": problem,
@@ -250,4 +251,12 @@ impl From<AppendError> for ApiError {
             ),
         }
     }
+}
+
+/// The highest id that each context has assigned or reserved, by context name. A reservation of no ids lists them.
+fn highest_ids(state: &ottla_registry::State) -> Option<serde_json::Value> {
+    let mut record: serde_json::Value =
+        serde_json::from_slice(&state.reserve_ids(0).value?).ok()?;
+
+    record.get_mut("highestIds").map(serde_json::Value::take)
 }

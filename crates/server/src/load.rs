@@ -1,17 +1,17 @@
 //! `ottla load`: runs load scenarios, and provides equivalents of Kafka's three performance tools.
 
 mod progress;
-mod stop_signals;
 
 use std::sync::Arc;
 
-use ottla_cli::{ConnectionArgs, Exit, Failure, LoadCommand, LoadRunArgs, Render, Terminal, Text};
+use ottla_cli::{
+    ConnectionArgs, Exit, Failure, LoadCommand, LoadRunArgs, Render, StopSignals, Terminal, Text,
+};
 use ottla_kafka_tools::PerfTool;
 use ottla_load::{LoadError, Output, Overrides, Plan, RunOptions, RunOutcome, Segment, Summary};
 use serde::Serialize;
 
 use progress::ProgressDisplay;
-use stop_signals::StopSignals;
 
 pub(crate) async fn run(
     command: LoadCommand,

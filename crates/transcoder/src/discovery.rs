@@ -58,8 +58,8 @@ pub async fn registry_url_of(admin: &Admin, broker: NodeId) -> Result<Option<Str
     Ok(entry.and_then(|entry| serde_json::from_str(&entry.value?).ok()))
 }
 
-/// A remote broker's loopback address would lead to an unrelated process on this host.
-fn is_on_another_loopback(url: &str, broker: &Node, admin: &Admin) -> bool {
+/// Whether `url` is a loopback address of a remote broker, which would lead to an unrelated process on this host.
+pub fn is_on_another_loopback(url: &str, broker: &Node, admin: &Admin) -> bool {
     let plaintext = url.replacen("https:", "http:", 1);
     let is_loopback_url = Endpoint::parse(&plaintext).is_ok_and(|it| !it.is_remote_plaintext());
 

@@ -1,12 +1,9 @@
 //! Checks the schema registries that the brokers serve or the client configs name, and their topic.
 
-use std::net::IpAddr;
-
 use futures_util::future::join_all;
 use ottla_cli_support::pluralize;
 use ottla_client::{Admin, ClusterMetadata, ConfigResource, Node, ResourceType};
-use ottla_net::Endpoint;
-use ottla_transcoder::{RegistryClient, RegistryOptions, registry_url_of};
+use ottla_transcoder::{RegistryClient, RegistryOptions, is_on_another_loopback, registry_url_of};
 
 use super::{Report, Verdict};
 use crate::cluster::nodes::ottla_release;
@@ -17,7 +14,7 @@ use crate::text::abbreviate_list;
 use crate::topics::topics_with_enabled_config;
 use crate::{Exit, Failure};
 
-const CHECK: &str = "schema registry";
+pub(super) const CHECK: &str = "schema registry";
 const REPLICAS_MIN: usize = 3;
 const CLUSTER_PERMISSION: &str = "DescribeConfigs on the cluster";
 const VALIDATION_CONFIGS: [&str; 4] = [
@@ -71,8 +68,7 @@ pub(super) async fn check(
 }
 
 async fn check_broker(admin: &Admin, broker: &Node, url: String, report: &mut Report) {
-    // That address would lead to an unrelated process on this machine.
-    if is_loopback_url(&url) && !is_loopback(&broker.address.host) {
+    if is_on_another_loopback(&url, broker, admin) {
         let detail = format!("broker {} serves it only to its own host, at {url}", broker.id);
         report.add(CHECK, Verdict::Skipped, detail);
         return;
@@ -93,14 +89,6 @@ async fn check_broker(admin: &Admin, broker: &Node, url: String, report: &mut Re
              published and not blocked.",
         ),
     }
-}
-
-fn is_loopback_url(url: &str) -> bool {
-    Endpoint::parse(&url.replacen("https:", "http:", 1)).is_ok_and(|it| !it.is_remote_plaintext())
-}
-
-fn is_loopback(host: &str) -> bool {
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback())
 }
 
 async fn check_configured(registry: &RegistryClient, report: &mut Report) {
@@ -131,6 +119,10 @@ fn report_status(status: &RegistryStatus, report: &mut Report) {
         let advice =
             format!("Check that {SCHEMAS_TOPIC} has a leader, and the broker's log for the cause.");
         report.add_with_advice(CHECK, Verdict::Failed, detail, advice);
+    } else if let Some(mode) = status.restrictive_mode() {
+        let detail = format!("{url} is in {mode} mode, so clients cannot register schemas");
+        let advice = "Unless that is intended, or an import is running, run `ottla schema mode --set READWRITE`.";
+        report.add_with_advice(CHECK, Verdict::Warning, detail, advice);
     } else if status.managed {
         let subjects = pluralize(status.subjects, "subject");
         report.add(

@@ -86,6 +86,13 @@ impl Definition {
     }
 }
 
+impl SchemaVersion {
+    /// False if a request for `subject` has followed an alias.
+    pub(super) fn is_of(&self, subject: &str) -> bool {
+        self.subject.trim_start_matches(":.:") == subject.trim_start_matches(":.:")
+    }
+}
+
 fn avro() -> String {
     "AVRO".to_owned()
 }

@@ -2,19 +2,20 @@
 //!
 //! An import keeps no state: its plan is the difference between the registries, so running it again resumes it.
 
+mod ids;
 mod plan;
 mod settings;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use ottla_transcoder::{RegistryClient, RegistryError};
 use ottla_types::LocalBoxFuture;
 use serde::Serialize;
-use serde_json::Value;
 
+use self::ids::{fetch_highest_ids, find_forgotten_ids};
 use self::plan::{VersionPlan, plan_versions};
 use self::settings::{Settings, SettingsPlan};
-use super::requests::{get, optional, subject_path};
+use super::requests::subject_path;
 use super::scope::{IMPORT, put_config};
 use super::snapshot::{Snapshot, VersionKey, read_failure};
 use super::{Scope, set_mode};
@@ -27,6 +28,7 @@ pub struct Import {
     source: Snapshot,
     versions: VersionPlan,
     settings: SettingsPlan,
+    reuses_deleted_ids: bool,
 }
 
 /// What an import writes.
@@ -63,7 +65,10 @@ impl Import {
         let mut existing = Snapshot::read(target, reporter).await?;
         let wanted = Snapshot::read(source, reporter).await?;
         existing.adopt_spelling(target, &wanted).await?;
-        let versions = plan_versions(&wanted, &existing);
+
+        let highest_ids = fetch_highest_ids(target, &existing).await;
+        let highest_ids = highest_ids.map_err(|error| read_failure(target, error))?;
+        let versions = plan_versions(&wanted, &existing, &highest_ids);
 
         let subjects = wanted.subjects();
         let scopes =
@@ -83,12 +88,22 @@ impl Import {
 
         let forgotten = find_forgotten_ids(source, &wanted).await;
         settings.warnings.extend(forgotten.map_err(|error| read_failure(source, error))?);
-        Ok(Self { source: wanted, versions, settings })
+        Ok(Self { source: wanted, versions, settings, reuses_deleted_ids: false })
+    }
+
+    /// Makes it a warning instead of a conflict that the target has used an id before.
+    pub fn reuse_deleted_ids(&mut self) {
+        self.reuses_deleted_ids = true;
     }
 
     /// Summarizes the plan.
     pub fn report(&self) -> ImportReport {
         let new_versions = self.versions.registrations.len();
+        let mut conflicts = [&self.versions.conflicts[..], &self.settings.conflicts].concat();
+        let mut warnings = self.settings.warnings.clone();
+
+        let list = if self.reuses_deleted_ids { &mut warnings } else { &mut conflicts };
+        list.extend_from_slice(&self.versions.deleted_ids);
 
         ImportReport {
             subjects: self.source.subjects().len(),
@@ -97,8 +112,8 @@ impl Import {
             soft_deletes: self.versions.deletions.len(),
             configs: self.settings.configs.len(),
             modes: self.settings.modes.len(),
-            conflicts: [&self.versions.conflicts[..], &self.settings.conflicts].concat(),
-            warnings: self.settings.warnings.clone(),
+            conflicts,
+            warnings,
         }
     }
 
@@ -241,33 +256,11 @@ impl ImportReport {
 
         let count = ottla_cli_support::pluralize(self.conflicts.len(), "conflict");
         Err(Failure::new(Exit::Conflict, format!("found {count}; nothing was imported")).with_hint(
-            "Import into a registry without subjects, or remove what conflicts with `ottla schema delete \
-             --permanent`, `ottla schema config --reset` or `ottla schema mode`.",
+            "Import into a registry that has never had a schema. Change a conflicting setting with `ottla schema \
+             config` or `ottla schema mode`. Add --reuse-deleted-ids only if no record has such an id for another \
+             schema: consumers would decode it wrongly.",
         ))
     }
-}
-
-/// Warns about each context whose highest ids are hard-deleted. Records may have them, but the API cannot copy them.
-async fn find_forgotten_ids(
-    source: &RegistryClient,
-    snapshot: &Snapshot,
-) -> Result<Vec<String>, RegistryError> {
-    let highest = BTreeMap::from_iter(snapshot.by_id().into_keys().map(|it| (&it.context, it)));
-    let mut warnings = Vec::new();
-
-    for id in highest.into_values() {
-        let path = format!("{}&fetchMaxId=true", id.lookup_path());
-        let schema: Value = optional(get(source, &path).await)?.unwrap_or_default();
-
-        let max_id = schema.get("maxId").and_then(Value::as_i64).unwrap_or_default();
-        if max_id > i64::from(id.id) {
-            warnings.push(format!(
-                "the schemas after {id}, up to {max_id}, are hard-deleted or may not be read, so this registry may \
-                 give their ids to other schemas"
-            ));
-        }
-    }
-    Ok(warnings)
 }
 
 fn failed(action: &str, error: RegistryError) -> Failure {

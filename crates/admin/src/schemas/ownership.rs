@@ -9,7 +9,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::Instant;
 
+use super::Scope;
 use super::requests::{get, optional};
+use super::scope::{READWRITE, fetch_own_mode};
 use crate::suggest::is_missing;
 use crate::{Exit, Failure};
 
@@ -27,6 +29,9 @@ pub struct RegistryStatus {
     pub url: String,
     /// Whether Ottla owns the topic. If not, the registry is read-only.
     pub managed: bool,
+    /// The global mode; `None` unless the registry is managed and current.
+    #[serde(skip_deserializing)]
+    pub mode: Option<String>,
     /// Whether the broker has read the topic to its end.
     pub current: bool,
     /// How far it has read.
@@ -45,6 +50,13 @@ pub struct RegistryStatus {
     pub problem: Option<String>,
 }
 
+impl RegistryStatus {
+    /// The global mode, if it keeps clients from registering schemas.
+    pub fn restrictive_mode(&self) -> Option<&str> {
+        self.mode.as_deref().filter(|mode| *mode != READWRITE)
+    }
+}
+
 /// Fetches the state of an Ottla broker's registry.
 ///
 /// # Errors
@@ -52,14 +64,16 @@ pub struct RegistryStatus {
 pub async fn fetch_status(registry: &RegistryClient) -> Result<RegistryStatus, Failure> {
     let url = registry.url().to_owned();
 
-    match optional(get(registry, "ottla/status").await)? {
-        Some(status) => Ok(RegistryStatus { url, ..status }),
-        None => Err(Failure::new(
-            Exit::NotFound,
-            format!("{url} is not the registry of an Ottla broker"),
-        )
-        .with_hint("Select a broker's ottla.schema.registry.listener with --registry URL.")),
+    let Some(mut status) = optional(get::<RegistryStatus>(registry, "ottla/status").await)? else {
+        let message = format!("{url} is not the registry of an Ottla broker");
+        return Err(Failure::new(Exit::NotFound, message)
+            .with_hint("Select a broker's ottla.schema.registry.listener with --registry URL."));
+    };
+
+    if status.managed && status.current {
+        status.mode = fetch_own_mode(registry, &Scope::Global).await?;
     }
+    Ok(RegistryStatus { url, ..status })
 }
 
 /// Checks that `registry` is that of `admin`'s cluster, and that its topic exists.

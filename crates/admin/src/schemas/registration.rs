@@ -33,6 +33,8 @@ pub struct CompatibilityReport {
     pub subject: String,
     /// The verdict.
     pub compatible: bool,
+    /// The version that has the schema already. A subject accepts such a schema without a check.
+    pub registered_version: Option<i32>,
     /// The level that was applied; `None` if the user may not read it.
     pub compatibility: Option<String>,
     /// Why the schema is incompatible.
@@ -120,10 +122,15 @@ pub async fn check_compatibility(
     let report = CompatibilityReport {
         subject: subject.to_owned(),
         compatible: true,
+        registered_version: find_registered(registry, subject, definition, normalize).await?,
         compatibility: level,
         reasons: Vec::new(),
         warnings: Vec::new(),
     };
+    if report.registered_version.is_some() {
+        return Ok(report);
+    }
+
     let body = Value::Object(definition.to_request());
     let mut check = Check { registry, body, normalize, report };
 
@@ -141,6 +148,20 @@ pub async fn check_compatibility(
         check.report.warnings.push(format!("{warning}. {hint}"));
     }
     Ok(check.report)
+}
+
+async fn find_registered(
+    registry: &RegistryClient,
+    subject: &str,
+    definition: &Definition,
+    normalize: bool,
+) -> Result<Option<i32>, RegistryError> {
+    match look_up(registry, subject, definition, normalize_query(normalize)).await {
+        Ok(found) => Ok(Some(found.version)),
+        // The check that follows explains an invalid schema or a missing permission.
+        Err(error) if matches!(error.status(), Some(403 | 404 | 422)) => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
 struct Check<'a> {

@@ -1,6 +1,6 @@
 //! The requests that several operations share, with typed responses.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use ottla_transcoder::{RegistryClient, RegistryError, encode_segment};
@@ -92,6 +92,28 @@ async fn get_list<T: DeserializeOwned + Ord>(
         added = all.len() - offset;
     }
     Ok(all)
+}
+
+/// The versions that a subject has itself. Unlike the requests that name a subject, this one does not follow an alias.
+pub(super) async fn fetch_own_versions(
+    registry: &RegistryClient,
+    subject: &str,
+    with_deleted: bool,
+) -> Result<BTreeMap<i32, SchemaVersion>, RegistryError> {
+    let path = format!("schemas?subjectPrefix={}&deleted={with_deleted}", encode_segment(subject));
+    let mut seen = BTreeSet::new();
+    let mut own = BTreeMap::new();
+
+    loop {
+        let offset = seen.len();
+        let page: Vec<SchemaVersion> = get(registry, &format!("{path}&offset={offset}")).await?;
+
+        seen.extend(page.iter().map(|it| (it.subject.clone(), it.version)));
+        if seen.len() == offset {
+            return Ok(own);
+        }
+        own.extend(page.into_iter().filter(|it| it.is_of(subject)).map(|it| (it.version, it)));
+    }
 }
 
 /// A version that is given by number may be soft-deleted. Without a number, it is the latest live version.

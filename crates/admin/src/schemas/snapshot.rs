@@ -6,11 +6,11 @@ use std::fmt;
 use ottla_transcoder::{RegistryClient, RegistryError, encode_segment};
 
 use super::requests::{
-    concurrently, fetch_live_versions, fetch_subjects, fetch_version, fetch_version_numbers,
-    look_up,
+    concurrently, fetch_live_versions, fetch_own_versions, fetch_subjects, fetch_version,
+    fetch_version_numbers, look_up, optional,
 };
 use super::scope::context_prefix;
-use super::{Definition, Reference};
+use super::{Definition, Reference, SchemaVersion};
 use crate::{Failure, Progress, Reporter, Task};
 
 /// The versions of all subjects, including the soft-deleted ones.
@@ -38,6 +38,12 @@ pub(super) struct Entry {
     pub(super) id: IdKey,
     pub(super) definition: Definition,
     pub(super) is_deleted: bool,
+}
+
+/// One subject's versions. `live` is read last, so that a version registered in between does not appear as deleted.
+struct Versions {
+    all: Vec<SchemaVersion>,
+    live: BTreeSet<i32>,
 }
 
 impl Snapshot {
@@ -102,21 +108,55 @@ async fn read_subject(
     subject: &str,
     progress: &dyn Progress,
 ) -> Result<Vec<(VersionKey, Entry)>, RegistryError> {
-    // In this order, a version that is registered in between does not appear as deleted.
-    let all = fetch_version_numbers(registry, subject, true).await?;
-    let live = fetch_live_versions(registry, subject).await?;
+    let Versions { all, live } = match read_unless_alias(registry, subject).await? {
+        Some(versions) => versions,
+        None => read_behind_alias(registry, subject).await?,
+    };
 
-    let mut versions = Vec::new();
-    for version in all {
-        let found = fetch_version(registry, subject, Some(version)).await?;
-        let id = IdKey { context: context_prefix(subject).to_owned(), id: found.id };
-        let entry =
-            Entry { id, definition: found.definition, is_deleted: !live.contains(&version) };
-        versions.push((VersionKey { subject: subject.to_owned(), version }, entry));
-    }
+    let entries = all.into_iter().map(|SchemaVersion { version, id, definition, .. }| {
+        let id = IdKey { context: context_prefix(subject).to_owned(), id };
+        let entry = Entry { id, definition, is_deleted: !live.contains(&version) };
+        (VersionKey { subject: subject.to_owned(), version }, entry)
+    });
 
     progress.advance(1);
-    Ok(versions)
+    Ok(entries.collect())
+}
+
+async fn read_unless_alias(
+    registry: &RegistryClient,
+    subject: &str,
+) -> Result<Option<Versions>, RegistryError> {
+    // An alias may lead to a subject that does not exist.
+    let Some(numbers) = optional(fetch_version_numbers(registry, subject, true).await)? else {
+        return Ok(None);
+    };
+    let live = fetch_live_versions(registry, subject).await?;
+
+    let mut all = Vec::new();
+    for number in numbers {
+        let found = fetch_version(registry, subject, Some(number)).await?;
+        if !found.is_of(subject) {
+            return Ok(None);
+        }
+        all.push(found);
+    }
+    Ok(Some(Versions { all, live }))
+}
+
+/// An alias hides the subject's own versions, but records still have their ids.
+async fn read_behind_alias(
+    registry: &RegistryClient,
+    subject: &str,
+) -> Result<Versions, RegistryError> {
+    let all = fetch_own_versions(registry, subject, true).await?;
+    if all.is_empty() {
+        let reason = format!("it lists subject {subject}, but none of its versions");
+        return Err(RegistryError::Malformed(reason));
+    }
+
+    let live = fetch_own_versions(registry, subject, false).await?;
+    Ok(Versions { all: all.into_values().collect(), live: live.into_keys().collect() })
 }
 
 async fn is_same_schema(

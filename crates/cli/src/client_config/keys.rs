@@ -63,8 +63,23 @@ pub(super) fn normalize(key: &str, value: &str) -> Result<(String, String), Stri
     Ok((key.to_owned(), value))
 }
 
-/// Whether a config's value must not be displayed.
-pub(crate) fn is_secret(key: &str) -> bool {
+/// What may be displayed of a config's value; `None` for a secret.
+pub(crate) fn displayed_value(key: &str, value: String) -> Option<String> {
+    if is_secret(key) {
+        return None;
+    }
+
+    // A password may contain any delimiter, so in a list of URLs everything up to the last user info is masked.
+    match value.rsplit_once('@') {
+        Some((_, rest)) if key.split('.').next_back() == Some("url") => {
+            let scheme = ["https://", "http://"].into_iter().find(|it| value.starts_with(it));
+            Some(format!("{}***@{rest}", scheme.unwrap_or_default()))
+        }
+        _ => Some(value),
+    }
+}
+
+fn is_secret(key: &str) -> bool {
     let suffixes = [
         "password",
         "secret",
@@ -172,6 +187,21 @@ mod tests {
                 Err(failure) => failure.message,
             };
             assert_eq!(actual, expected);
+        }
+    }
+
+    #[test]
+    fn user_info_in_urls_is_masked() {
+        for (key, value, expected) in [
+            ("schema.registry.url", "https://a,https://b", Some("https://a,https://b")),
+            ("schema.registry.url", "https://ada:hush@a:8081", Some("https://***@a:8081")),
+            ("schema.registry.url", "http://ada:h@/,sh@a,http://ada:hush@b", Some("http://***@b")),
+            ("schema.registry.url", "ada:hu://sh@a", Some("***@a")),
+            ("sasl.oauthbearer.token.endpoint.url", "https://ada:hush@a", Some("https://***@a")),
+            ("client.id", "ada@a", Some("ada@a")),
+            ("basic.auth.user.info", "ada:hush", None),
+        ] {
+            assert_eq!(displayed_value(key, value.to_owned()).as_deref(), expected);
         }
     }
 

@@ -167,7 +167,7 @@ fn show(profiles: &Profiles, name: Option<String>, terminal: Terminal) -> Result
             .with_hint("Name a profile, or select one with `ottla profile use`.")
     })?;
     let row = |(key, value): (String, String)| ConfigRow {
-        value: (!keys::is_secret(&key)).then_some(value),
+        value: keys::displayed_value(&key, value),
         key,
     };
     terminal.print_rows(profiles.read(&name)?.into_iter().map(row).collect(), "No configs.")

@@ -1,12 +1,19 @@
 //! `ottla schema` and the doctor's check of it, with a broker's own registry.
 
+use std::io::{self, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, mpsc};
+use std::thread;
 use std::time::Duration;
 
 use anyhow::Result;
-use ottla_testkit::{DevNode, Process, TempDir, free_port, wait_until};
+use ottla_testkit::{DevNode, Process, Signal, TempDir, free_port, wait_until};
 use serde_json::{Value, json};
 
 use crate::support::{binary, command, run_line};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 const ORDER: &str = r#"{"type":"record","name":"Order","fields":[{"name":"id","type":"long"}]}"#;
 const MONEY: &str = r#"{"type":"fixed","name":"Money","size":8}"#;
@@ -54,6 +61,93 @@ impl Registry {
     fn json(&self, line: &str) -> Value {
         serde_json::from_str(&self.expect(&format!("{line} --json"), "", 0, "")).unwrap()
     }
+
+    fn set_alias(&self, subject: &str, target: &str) -> Result<()> {
+        let body = json!({ "alias": target }).to_string();
+        let mut stream = TcpStream::connect(self.address())?;
+        write!(
+            stream,
+            "PUT /config/{subject} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\nContent-Type: application/json\r\n\
+             Content-Length: {}\r\n\r\n{body}",
+            self.address(),
+            body.len()
+        )?;
+
+        let response = io::read_to_string(stream)?;
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+        Ok(())
+    }
+
+    fn address(&self) -> &str {
+        self.url.trim_start_matches("http://")
+    }
+
+    /// Runs a command through a proxy that holds its `nth` request with this prefix until the result is finished.
+    fn run_until(&self, line: &str, prefix: &'static str, nth: usize) -> Result<HeldCommand> {
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        let line = format!("{line} --registry http://{}", listener.local_addr()?);
+        let (sender, held) = mpsc::channel();
+        let matches = AtomicUsize::new(1);
+
+        let hold = move |request: &[u8]| {
+            if request.starts_with(prefix.as_bytes())
+                && matches.fetch_add(1, Ordering::SeqCst) == nth
+            {
+                let (release, released) = mpsc::channel();
+                sender.send(release).unwrap();
+                let _ = released.recv();
+            }
+        };
+        let address = self.address().to_owned();
+        thread::spawn(move || proxy(&listener, &address, &Arc::new(hold)));
+
+        let dir = TempDir::new("held")?;
+        let words = Vec::from_iter(line.split(' '));
+        let process = Process::start(&mut command(&words), &dir.path().join("log"))?;
+        Ok(HeldCommand { process, release: held.recv_timeout(TIMEOUT)?, _dir: dir })
+    }
+}
+
+struct HeldCommand {
+    process: Process,
+    release: mpsc::Sender<()>,
+    _dir: TempDir,
+}
+
+impl HeldCommand {
+    fn finish(mut self, code: i32, text: &str) -> Result<()> {
+        self.release.send(())?;
+        let status = self.process.wait(TIMEOUT)?;
+
+        let output = self.process.output();
+        assert!(status.code() == Some(code) && output.contains(text), "{status}: {output}");
+        Ok(())
+    }
+}
+
+fn proxy(
+    listener: &TcpListener,
+    address: &str,
+    inspect: &Arc<impl Fn(&[u8]) + Send + Sync + 'static>,
+) -> io::Result<()> {
+    loop {
+        let mut client = listener.accept()?.0;
+        let mut server = TcpStream::connect(address)?;
+
+        let mut from_server = server.try_clone()?;
+        let mut to_client = client.try_clone()?;
+        thread::spawn(move || io::copy(&mut from_server, &mut to_client));
+
+        let inspect = Arc::clone(inspect);
+        thread::spawn(move || {
+            let mut buffer = [0; 4096];
+            while let Ok(length @ 1..) = client.read(&mut buffer) {
+                inspect(&buffer[..length]);
+                server.write_all(&buffer[..length])?;
+            }
+            io::Result::Ok(())
+        });
+    }
 }
 
 fn order_with(field: &str) -> String {
@@ -100,6 +194,10 @@ fn subject_is_registered_checked_compared_and_deleted() -> Result<()> {
         ("show --id 2", "", 0, "orders-value:2"),
         ("register a/b.proto -", proto, 0, "version 1"),
         ("diff a/b.proto --file -", proto, 0, "No difference"),
+        ("register n - --type avro", r#""int""#, 0, "version 1"),
+        ("register n - --type avro", r#""long""#, 0, "version 2"),
+        ("check n - --type avro", r#""int""#, 0, "already registered as version 1"),
+        ("delete n --permanent --yes", "", 0, "hard-deleted versions 1"),
         ("register text -", r#"{"type":"string"}"#, 2, "--type"),
         ("register text - --type json", r#"{"type":"string"}"#, 0, "version 1"),
         ("mode text --set readonly", "", 0, "READONLY"),
@@ -149,10 +247,11 @@ fn import_copies_a_registry_and_stops_at_conflicts() -> Result<()> {
     target.run("schema register taken -", MONEY);
     target.expect(&import, "", 7, "id 1 names another schema");
     target.run("schema delete taken --permanent --yes", "");
-    target.expect(&format!("{import} --dry-run"), "", 0, "5 new");
+    target.expect(&import, "", 7, "id 1 is hard-deleted or reserved");
+    target.expect(&format!("{import} --reuse-deleted-ids --dry-run"), "", 0, "5 new");
     target.expect(&compare, "", 10, "5 differences");
 
-    target.expect(&import, "", 0, "imported 5 versions");
+    target.expect(&format!("{import} --reuse-deleted-ids"), "", 0, "imported 5 versions");
     target.expect(&compare, "", 0, "0 differences in 5 versions of 5 subjects");
     target.expect(&import, "", 0, "nothing to import");
     for line in
@@ -177,6 +276,86 @@ fn import_copies_a_registry_and_stops_at_conflicts() -> Result<()> {
 }
 
 #[test]
+fn import_copies_versions_behind_aliases_and_survives_a_hangup() -> Result<()> {
+    let source = Registry::start()?;
+    let target = Registry::start()?;
+    let import = format!("schema import {} --yes", source.url);
+    let compare = format!("schema compare {}", source.url);
+
+    source.run("schema register s -", ORDER);
+    source.run("schema register s -", &order_with(NOTE));
+    source.run("schema delete s --version 1 --yes", "");
+    source.run("schema register s2 -", MONEY);
+    source.run("schema register :.eu:dangling -", MONEY);
+    source.set_alias("s", "s2")?;
+    source.set_alias(":.eu:dangling", "nowhere")?;
+
+    for options in ["--permanent", "--version 1"] {
+        source.expect(
+            &format!("schema delete s {options} --yes"),
+            "",
+            7,
+            "schema config s --reset",
+        );
+    }
+
+    target.set_alias("s2", "other")?;
+    target.expect(&import, "", 7, "subject s2 is an alias of other");
+    target.run("schema config s2 --reset", "");
+
+    let mut held = target.run_until(&import, "POST /subjects/s2/versions", 1)?;
+    target.expect("schema status", "", 0, "IMPORT: clients cannot");
+    target.expect("doctor", "", 0, "is in IMPORT mode");
+    held.process.signal(Signal::HUP)?;
+    held.process.wait(TIMEOUT)?;
+    assert_eq!(target.json("schema status")["mode"], "READWRITE");
+
+    target.expect(&import, "", 0, "2 new, 2 present");
+    target.expect(&compare, "", 0, "0 differences in 4 versions of 3 subjects");
+    target.expect(&import, "", 0, "nothing to import");
+    target.expect("schema show --id 2", "", 0, "note");
+
+    target.run("schema config :.eu:dangling --reset", "");
+    target.run("schema delete :.eu:dangling --permanent --yes", "");
+    target.expect(&import, "", 7, "id 1 of context :.eu: is hard-deleted");
+    Ok(())
+}
+
+#[test]
+fn hard_delete_spares_a_version_that_was_not_confirmed() -> Result<()> {
+    let registry = Registry::start()?;
+    let delete = "schema delete s --permanent --yes";
+    registry.run("schema register s -", ORDER);
+
+    let held = registry.run_until(delete, "GET /subjects/s/versions?deleted=true", 2)?;
+    registry.run("schema register s -", &order_with(NOTE));
+    held.finish(7, "nothing was deleted")?;
+
+    let held = registry.run_until(delete, "DELETE", 1)?;
+    registry.run("schema register s -", &order_with(&NOTE.replace("note", "memo")));
+    held.finish(7, "also soft-deleted version 3")?;
+
+    registry.expect("schema show --id 3", "", 0, "memo");
+    Ok(())
+}
+
+#[test]
+fn doctor_reports_unsupported_registry_settings_as_one_check() -> Result<()> {
+    let registry = Registry::start()?;
+    let dir = TempDir::new("doctor")?;
+    let file = dir.path().join("client.properties");
+    let configs =
+        format!("schema.registry.url={}\nbasic.auth.credentials.source=URL", registry.url);
+    std::fs::write(&file, configs)?;
+
+    let line = format!("doctor --command-config {}", file.display());
+    let report = registry.expect(&line, "", 10, "must be USER_INFO or SASL_INHERIT");
+    assert_eq!(report.matches("FAILED").count(), 1, "{report}");
+    assert!(report.lines().any(|it| it.starts_with("ok")), "{report}");
+    Ok(())
+}
+
+#[test]
 fn topic_is_handed_back_and_taken_over() -> Result<()> {
     let registry = Registry::start()?;
     registry.run("topic create orders -c confluent.value.schema.validation=true", "");
@@ -197,7 +376,7 @@ fn topic_is_handed_back_and_taken_over() -> Result<()> {
         ["-b", registry.node.bootstrap(), "consume", "orders", "--group", "schema-registry"];
     let dir = TempDir::new("member")?;
     let _member = Process::start(&mut command(&words), &dir.path().join("log"))?;
-    wait_until("the group to have a member", Duration::from_secs(30), || {
+    wait_until("the group to have a member", TIMEOUT, || {
         let group =
             run_line(registry.node.bootstrap(), "group describe schema-registry --json", "");
         group.is_ok_and(|it| it.stdout.contains("Stable"))

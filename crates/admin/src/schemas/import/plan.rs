@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::ids::HighestIds;
 use crate::schemas::DifferenceKind;
 use crate::schemas::compare::compare_version;
 use crate::schemas::snapshot::{Entry, Snapshot, VersionKey};
@@ -15,9 +16,15 @@ pub(super) struct VersionPlan {
     pub(super) deletions: Vec<VersionKey>,
     /// If there are any, nothing may be written.
     pub(super) conflicts: Vec<String>,
+    /// The conflicts that the user may accept: one for each id that the target has used, but has no schema for.
+    pub(super) deleted_ids: Vec<String>,
 }
 
-pub(super) fn plan_versions(source: &Snapshot, target: &Snapshot) -> VersionPlan {
+pub(super) fn plan_versions(
+    source: &Snapshot,
+    target: &Snapshot,
+    highest_ids: &HighestIds,
+) -> VersionPlan {
     let mut plan = VersionPlan::default();
     let ordered = order_by_references(source);
 
@@ -45,6 +52,7 @@ pub(super) fn plan_versions(source: &Snapshot, target: &Snapshot) -> VersionPlan
 
     plan.conflicts.extend(find_reused_ids(source, target));
     plan.conflicts.extend(find_missing_references(source, target));
+    plan.deleted_ids = find_deleted_ids(&ordered, target, highest_ids);
     plan
 }
 
@@ -103,6 +111,32 @@ fn find_reused_ids(source: &Snapshot, target: &Snapshot) -> Vec<String> {
     conflicts.collect()
 }
 
+fn find_deleted_ids(
+    ordered: &[(&VersionKey, &Entry)],
+    target: &Snapshot,
+    highest_ids: &HighestIds,
+) -> Vec<String> {
+    let mut known = BTreeSet::from_iter(target.by_id().into_keys());
+    // A referenced version may precede a lower id, so an interrupted import leaves gaps that were never used.
+    let mut highest_imported = BTreeMap::new();
+    let mut found = Vec::new();
+
+    for &(key, Entry { id, .. }) in ordered {
+        let imported = highest_imported.entry(&id.context).or_insert(0);
+        if target.versions.get(key).is_some_and(|it| it.id == *id) {
+            *imported = id.id.max(*imported);
+        }
+
+        let is_used = highest_ids.get(&id.context).is_some_and(|highest| id.id <= *highest);
+        if is_used && id.id > *imported && known.insert(id) {
+            found.push(format!(
+                "{key}: {id} is hard-deleted or reserved in this registry, so records may have it for another schema"
+            ));
+        }
+    }
+    found
+}
+
 fn find_missing_references(source: &Snapshot, target: &Snapshot) -> Vec<String> {
     let exists =
         |key: &VersionKey| source.versions.contains_key(key) || target.versions.contains_key(key);
@@ -123,7 +157,26 @@ mod tests {
     use super::*;
 
     fn plan(source: &str, target: &str) -> VersionPlan {
-        plan_versions(&Snapshot::parse(source), &Snapshot::parse(target))
+        plan_versions(&Snapshot::parse(source), &Snapshot::parse(target), &HighestIds::new())
+    }
+
+    #[test]
+    fn deleted_ids_are_told_from_the_gaps_of_an_interrupted_import() {
+        for (source, target, highest, expected) in [
+            ("a 1 1 x, a 2 2 y", "", 0, 0),
+            ("a 1 1 x, b 1 1 x, a 2 2 y", "", 1, 1),
+            ("a 1 1 x, a 2 2 y, a 3 3 z", "a 1 1 x, a 3 3 z", 3, 1),
+            ("a 1 1 x", "b 1 1 x deleted", 5, 0),
+            (":.c:a 1 1 x", "", 5, 0),
+            ("a 1 1 x r=b:1, b 1 2 y", "", 2, 2),
+            ("a 1 1 x r=b:1, b 1 2 y", "b 1 2 y", 2, 0),
+            ("a 1 1 x r=b:1, b 1 2 y, c 1 3 z", "b 1 2 y", 3, 1),
+        ] {
+            let highest = HighestIds::from([(String::new(), highest)]);
+            let plan = plan_versions(&Snapshot::parse(source), &Snapshot::parse(target), &highest);
+
+            assert_eq!(plan.deleted_ids.len(), expected, "{source} into {target}");
+        }
     }
 
     #[test]

@@ -48,6 +48,10 @@ impl Settings {
     fn mode(&self, scope: &Scope) -> Option<&str> {
         self.modes.get(scope).map(String::as_str)
     }
+
+    fn alias(&self, scope: &Scope) -> Option<&str> {
+        self.configs.get(scope)?.get("alias")?.as_str().filter(|it| !it.is_empty())
+    }
 }
 
 impl SettingsPlan {
@@ -68,6 +72,9 @@ impl SettingsPlan {
             plan.open(Scope::context_of(subject), source, target);
 
             let scope = Scope::Named((*subject).to_owned());
+            if let Some(alias) = target.alias(&scope) {
+                plan.conflicts.push(format!("{scope} is an alias of {alias} in this registry"));
+            }
             if target.modes.contains_key(&scope) {
                 plan.open(scope, source, target);
             }

@@ -157,6 +157,14 @@ impl Render for Registration {
 
 impl Render for CompatibilityReport {
     fn text(&self, text: &mut Text) {
+        if let Some(version) = self.registered_version {
+            text.line(format!(
+                "already registered as version {version} of subject {}",
+                self.subject
+            ));
+            return;
+        }
+
         let verdict = if self.compatible { "compatible" } else { "incompatible" };
         let level = self.compatibility.as_ref().map(|it| format!(" ({it})")).unwrap_or_default();
 

@@ -97,6 +97,9 @@ impl Render for RegistryStatus {
 
         text.field("url", &self.url);
         text.field("state", state);
+        if let Some(mode) = self.restrictive_mode() {
+            text.field("mode", format!("{mode}: clients cannot register schemas"));
+        }
         text.field("offset", format!("{} ({progress})", self.offset));
         text.field("subjects", self.subjects.to_string());
         text.field("versions", self.versions.to_string());

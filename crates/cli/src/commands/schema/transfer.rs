@@ -6,12 +6,13 @@ use std::time::Duration;
 use clap::Args;
 use ottla_admin::schemas::{Comparison, Import, ImportReport, compare_registries};
 use ottla_admin::{Exit, Failure};
-use ottla_cli_support::{Signals, pluralize, read_secrets};
+use ottla_cli_support::{pluralize, read_secrets};
 use ottla_transcoder::{RegistryClient, RegistryOptions};
 use ottla_types::Secret;
 
 use crate::args::ConnectionArgs;
 use crate::output::{Render, Text};
+use crate::stop_signals::StopSignals;
 use crate::table::Table;
 use crate::terminal::Terminal;
 
@@ -37,6 +38,9 @@ pub(super) struct ImportArgs {
     /// Show what would be imported and what conflicts, without writing anything
     #[arg(long)]
     dry_run: bool,
+    /// Also import ids that this registry has hard-deleted or reserved; its old records may then be decoded wrongly
+    #[arg(long)]
+    reuse_deleted_ids: bool,
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
@@ -64,7 +68,10 @@ pub(super) async fn import(
     let source = args.source.client(connection)?;
     require_different(target, &source)?;
     let import = Import::plan(target, &source, &terminal).await;
-    let import = import.map_err(|failure| with_source_hint(failure, &source))?;
+    let mut import = import.map_err(|failure| with_source_hint(failure, &source))?;
+    if args.reuse_deleted_ids {
+        import.reuse_deleted_ids();
+    }
 
     let report = import.report();
     terminal.print(&report)?;
@@ -80,10 +87,8 @@ pub(super) async fn import(
         let question = format!("Import from {} into {}?", source.url(), target.url());
         terminal.confirm_with_warning(args.yes, Some(warning), &question)?;
 
-        let mut signals = Signals::new()?;
-        let interrupt = Box::pin(async move {
-            signals.next().await;
-        });
+        let mut signals = StopSignals::new()?;
+        let interrupt = Box::pin(signals.next());
         import.execute(target, interrupt, &terminal).await?;
         terminal.info(format!("imported {}", pluralize(report.new_versions, "version")));
     }

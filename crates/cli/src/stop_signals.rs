@@ -1,22 +1,27 @@
-//! The signals that stop a load test in an orderly way.
+//! The signals that stop a command in an orderly way.
 
 use ottla_cli_support::Signals;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// SIGINT, SIGTERM, and the SIGHUP of a closed terminal.
-pub(super) struct StopSignals {
+pub struct StopSignals {
     signals: Signals,
     /// `None` under `nohup`, and after the first one: both the shell and the kernel send it.
     hangup: Option<Signal>,
 }
 
 impl StopSignals {
-    pub(super) fn new() -> std::io::Result<Self> {
+    /// Installs the handlers.
+    ///
+    /// # Errors
+    /// Fails if they cannot be installed.
+    pub fn new() -> std::io::Result<Self> {
         let hangup = (!is_hangup_ignored()).then(|| signal(SignalKind::hangup())).transpose()?;
         Ok(Self { signals: Signals::new()?, hangup })
     }
 
-    pub(super) async fn next(&mut self) {
+    /// Waits for a signal.
+    pub async fn next(&mut self) {
         let hangup = async { self.hangup.as_mut()?.recv().await };
         tokio::select! {
             _ = self.signals.next() => {}
