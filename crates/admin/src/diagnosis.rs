@@ -83,6 +83,7 @@ pub(crate) fn diagnose(observed: &Observations) -> Diagnosis {
         (check::INTERNAL_TOPICS, internal_topics::gap(observed)),
         (check::QUORUM, quorum::gap(observed)),
         (check::REASSIGNMENTS, observed.reassignments.as_ref().err().cloned()),
+        (check::REPLICATION, replication::gap(observed)),
         (check::LOG_DIRECTORIES, storage::gap(observed)),
     ];
     let unchecked =

@@ -32,6 +32,7 @@ mod manager;
 mod metrics;
 mod read_ahead;
 mod read_ahead_tag;
+mod rejections;
 mod requests;
 mod restart;
 mod tombstones;
@@ -42,6 +43,7 @@ pub use manager::ReplicaFetcherManager;
 use manager::{FetcherCommand, Inbox, fetcher_number};
 use metrics::FetcherMetrics;
 pub use read_ahead_tag::ReadAheadPositions;
+use rejections::Rejections;
 
 type Key = (TopicId, PartitionIndex);
 /// Identifies a fetcher: the source broker, and the fetcher's number for that broker.
@@ -67,6 +69,7 @@ struct FetcherTask<S: Storage> {
     partitions: HashMap<Key, Arc<Partition<S>>>,
     link: BrokerLink,
     failures: u32,
+    rejections: Rejections,
     /// The number of responses in which a tiered partition was out of range.
     out_of_range_rounds: usize,
 }
@@ -105,6 +108,7 @@ impl<S: Storage> FetcherTask<S> {
             partitions: HashMap::new(),
             link: BrokerLink::new(leader, client_id),
             failures: 0,
+            rejections: Rejections::default(),
             out_of_range_rounds: 0,
         }
     }
@@ -159,6 +163,7 @@ impl<S: Storage> FetcherTask<S> {
     ) {
         match result {
             Ok(response) if response.error_code != 0 => {
+                self.track_rejections(&response, started);
                 let code = ErrorCode::from_code(response.error_code);
                 tracing::debug!(leader = %self.leader, ?code, "fetch response has an error; resetting the fetch session");
                 self.restart_after_backoff().await;
@@ -168,15 +173,32 @@ impl<S: Storage> FetcherTask<S> {
                     self.failures = 0;
                     *self.metrics.lasting_error.lock() = None;
                 }
+                self.track_rejections(&response, started);
                 self.process_response(response, self.node.clock.now().since(started)).await;
             }
             Err(error) => {
                 self.report_failure(&error, self.node.clock.now().since(started));
+                self.reset_rejections();
                 self.link.close();
                 self.leader_ignores_read_ahead = false;
                 self.restart_after_backoff().await;
             }
         }
+    }
+
+    fn track_rejections(&mut self, response: &FetchResponse, now: MonoTime) {
+        let error = self.rejections.record(response, now);
+        let previous =
+            std::mem::replace(&mut *self.metrics.lasting_rejection.lock(), error.clone());
+
+        if let (None, Some(error)) = (previous, error) {
+            tracing::warn!(leader = %self.leader, error, "fetch requests to the leader keep failing");
+        }
+    }
+
+    fn reset_rejections(&mut self) {
+        self.rejections = Rejections::default();
+        *self.metrics.lasting_rejection.lock() = None;
     }
 
     /// Plans the next fetch. Adds the partitions whose fetch offset is not durable yet to `unsynced`.
@@ -277,6 +299,7 @@ impl<S: Storage> FetcherTask<S> {
         if self.partitions.is_empty() {
             // The errors say nothing about a leader that has returned since.
             self.failures = 0;
+            self.reset_rejections();
             *self.metrics.lasting_error.lock() = None;
 
             let registry = &self.node.metrics;

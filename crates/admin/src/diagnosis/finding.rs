@@ -28,6 +28,8 @@ pub(crate) mod check {
     pub(crate) const QUORUM: &str = "metadata quorum";
     /// Whether reassignments can complete.
     pub(crate) const REASSIGNMENTS: &str = "reassignments";
+    /// Whether the followers can fetch from their leaders.
+    pub(crate) const REPLICATION: &str = "replication";
 }
 
 /// How much a finding affects clients.

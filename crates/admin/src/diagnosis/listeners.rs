@@ -15,6 +15,9 @@ use super::observations::{BrokerObservation, Endpoint, Listeners, Probe, Vantage
 use super::{Causes, Finding, Gap, Observations, Problem, Severity, check};
 use crate::text::abbreviate_list;
 
+const UNCONFIRMED: Problem =
+    Problem { check: check::ADVERTISED_LISTENER, name: "unconfirmed_listener" };
+
 pub(super) fn check(observed: &Observations, causes: &mut Causes) {
     let Ok(listeners) = &observed.listeners else { return };
     check_shared_addresses(observed, listeners, causes);
@@ -52,7 +55,11 @@ pub(super) fn advisories(observed: &Observations) -> Vec<Finding> {
 
     let others = names.into_iter().filter(|name| *name != listeners.current);
     let found = others.flat_map(|name| {
-        [check_unconfirmed(listeners, name), check_missing(observed, listeners, name)]
+        [
+            check_unconfirmed(listeners, name)
+                .or_else(|| check_shared_loopback(observed, listeners, name)),
+            check_missing(observed, listeners, name),
+        ]
     });
     found.flatten().collect()
 }
@@ -116,7 +123,7 @@ fn check_shared_addresses(observed: &Observations, listeners: &Listeners, causes
         let is_own_listener = |it: &&Endpoint| it.listener == listeners.current;
         let is_reported = endpoints.iter().filter(|it| is_own_listener(it)).count() > 1;
         let is_relevant = endpoints.iter().any(|it| is_checked(observed, listeners, it));
-        if ids.len() < 2 || is_reported || !is_relevant {
+        if ids.len() < 2 || is_reported || !is_relevant || is_local_to_each(listeners, &endpoints) {
             continue;
         }
 
@@ -133,19 +140,34 @@ fn check_shared_addresses(observed: &Observations, listeners: &Listeners, causes
     }
 }
 
+/// Whether brokers on different hosts share a loopback address, as for a sidecar or a health check on each host.
+fn is_local_to_each(listeners: &Listeners, endpoints: &[&Endpoint]) -> bool {
+    let working = endpoints.iter().filter_map(|it| working_address(listeners, it.broker));
+    let hosts = BTreeSet::from_iter(working.map(|address| &address.host));
+
+    hosts.len() == endpoints.len()
+        && endpoints
+            .iter()
+            .all(|it| it.listener != listeners.inter_broker && is_loopback(&it.address.to_string()))
+}
+
+/// The broker's address on the listener that this client uses.
+fn working_address(listeners: &Listeners, broker: NodeId) -> Option<&HostPort> {
+    let mut own = listeners.endpoints.iter().filter(|it| it.broker == broker);
+    own.find(|it| it.listener == listeners.current).map(|it| &it.address)
+}
+
 /// Whether the connection was refused by the very host at which the broker has just responded on another port.
 fn is_certainly_closed(listeners: &Listeners, endpoint: &Endpoint) -> bool {
-    let mut own = listeners.endpoints.iter().filter(|it| it.broker == endpoint.broker);
-    let working = own.find(|it| it.listener == listeners.current);
+    let working = working_address(listeners, endpoint.broker);
     let (Some(working), Some(Probe::Refused)) = (working, &endpoint.probe) else { return false };
 
-    if !is_loopback(&endpoint.address.to_string()) {
-        return endpoint.address.host == working.address.host;
-    }
+    let is_same_host = endpoint.address.host == working.host
+        || (is_loopback(&endpoint.address.to_string()) && is_loopback(&working.to_string()));
 
-    // In a container, a loopback address may be a port that its host publishes. Then no other broker's would work.
+    // In a container, the address may be a port that its host publishes. Then no other broker's would work.
     let mut peers = listeners.endpoints.iter().filter(|it| it.listener == endpoint.listener);
-    is_loopback(&working.address.to_string()) && peers.any(|it| it.probe == Some(Probe::Connects))
+    is_same_host && peers.any(|it| it.probe == Some(Probe::Connects))
 }
 
 fn check_unconfirmed(listeners: &Listeners, name: &str) -> Option<Finding> {
@@ -176,8 +198,34 @@ fn check_unconfirmed(listeners: &Listeners, name: &str) -> Option<Finding> {
     let advice = "The advertised address may still be right for clients in another network, as with Docker's published \
         ports or a load balancer. To be sure, run `ottla doctor` on such a client's machine.";
 
-    let problem = Problem { check: check::ADVERTISED_LISTENER, name: "unconfirmed_listener" };
-    Some(Finding::new(problem, Severity::Warning, detail, advice).naming(&ids))
+    Some(Finding::new(UNCONFIRMED, Severity::Warning, detail, advice).naming(&ids))
+}
+
+/// A copied `localhost` address looks the same as a sidecar's listener.
+fn check_shared_loopback(
+    observed: &Observations,
+    listeners: &Listeners,
+    name: &str,
+) -> Option<Finding> {
+    let mut by_address = BTreeMap::<String, Vec<&Endpoint>>::new();
+    for endpoint in
+        listeners.endpoints.iter().filter(|it| it.listener == name && observed.is_live(it.broker))
+    {
+        by_address.entry(endpoint.address.to_string()).or_default().push(endpoint);
+    }
+
+    let mut shared = by_address.into_iter().filter(|(_, endpoints)| endpoints.len() > 1);
+    let (address, endpoints) = shared.find(|(_, it)| is_local_to_each(listeners, it))?;
+
+    let ids = BTreeSet::from_iter(endpoints.iter().map(|it| it.broker));
+    let detail = format!(
+        "{} advertise the same address, {address}, on listener {name}",
+        format_nodes("broker", &ids)
+    );
+    let advice = "That suits a sidecar or a health check on each broker's machine. Other clients reach only one broker there; \
+        for them, give each broker an address of its own in advertised.listeners.";
+
+    Some(Finding::new(UNCONFIRMED, Severity::Warning, detail, advice).naming(&ids))
 }
 
 fn check_missing(observed: &Observations, listeners: &Listeners, name: &str) -> Option<Finding> {

@@ -78,6 +78,8 @@ pub(crate) struct BrokerObservation {
     pub(super) storage_problems: Vec<String>,
     /// The ids of the leaders that an Ottla broker keeps failing to fetch from, each with the last error.
     pub(super) fetch_errors: Vec<(u32, String)>,
+    /// Why the request for those has failed.
+    pub(super) fetch_errors_gap: Option<Gap>,
 }
 
 /// The result of connecting to a broker's advertised address.
@@ -166,6 +168,7 @@ impl BrokerObservation {
             directories: Err(gap),
             storage_problems: Vec::new(),
             fetch_errors: Vec::new(),
+            fetch_errors_gap: None,
         }
     }
 

@@ -28,6 +28,7 @@ const SECOND_OPINION_DELAY: Duration = Duration::from_secs(1);
 const METADATA_FETCH_INTERVAL: Duration = Duration::from_millis(1_200);
 /// Several times as long as an election takes.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(10);
+const JITTER_MS: i64 = 100;
 const SECOND_OPINIONS_MAX: usize = 4;
 const TOPICS_PER_REQUEST: usize = 1_000;
 /// Each topic takes a request.
@@ -290,9 +291,14 @@ async fn find_still_fetching(
         let entries = quorum.voters.iter().chain(&quorum.observers).filter(|it| it.id == id);
         entries.filter_map(|it| it.last_fetch).max()
     };
-    ids.retain(|id| {
-        after.leader == before.leader && last_fetch(&after, *id) > last_fetch(before, *id)
-    });
+    // The leader reports its current time as its own last fetch. A stopped broker's time can jitter by a millisecond.
+    let observed_at = before.leader.and_then(|leader| last_fetch(before, leader));
+    let has_fetched_since = |id: NodeId| {
+        let earlier = last_fetch(before, id).max(observed_at);
+        last_fetch(&after, id)
+            .is_some_and(|now| earlier.is_none_or(|it| now.0 > it.0.saturating_add(JITTER_MS)))
+    };
+    ids.retain(|id| after.leader == before.leader && has_fetched_since(*id));
     ids
 }
 

@@ -240,7 +240,7 @@ fn check_under_replicated(partitions: &[Partition<'_>], causes: &Causes) -> Opti
         return None;
     }
 
-    // Followers are not at fault if nobody can fetch from their leader.
+    // Followers are not at fault if their leader is unreachable.
     let mut suspects = BTreeSet::new();
     for (_, partition) in &under {
         match partition.leader.filter(|id| causes.find_leader(*id).is_some()) {

@@ -8,7 +8,7 @@ use ottla_types::NodeId;
 
 use super::finding::format_nodes;
 use super::partitions::sorted_topics;
-use super::{Causes, Finding, Observations, Problem, Severity, check};
+use super::{Causes, Finding, Gap, Observations, Problem, Severity, check};
 
 const REPLICATION_FAILURE: Problem = Problem { check: check::BROKERS, name: "replication_failure" };
 
@@ -36,7 +36,7 @@ pub(super) fn check(observed: &Observations, causes: &mut Causes) {
         }));
     }
 
-    // That nobody can fetch from a leader that is down goes without saying.
+    // Failed fetches from a leader that is down need no finding of their own.
     remaining.retain(|it| observed.is_live(it.leader) && causes.find(&[it.leader]).is_none());
 
     while let Some(suspect) = find_suspect(&remaining, causes) {
@@ -47,6 +47,16 @@ pub(super) fn check(observed: &Observations, causes: &mut Causes) {
         report(observed, suspect, &fetches, causes);
         remaining = others;
     }
+}
+
+/// Why it is not known whether a broker can fetch from the others.
+pub(super) fn gap(observed: &Observations) -> Option<Gap> {
+    if observed.brokers.len() < 2 {
+        return None;
+    }
+
+    let mut serving = observed.brokers.iter().filter(|it| it.is_serving());
+    serving.find_map(|it| it.configs.as_ref().err().or(it.fetch_errors_gap.as_ref()).cloned())
 }
 
 /// A leader with a wrong address, or else the broker that explains the most failures. One failure alone is attributed

@@ -557,6 +557,7 @@ fn missing_permissions_are_gaps_and_not_findings() {
         "NotPermitted: internal topics",
         "NotPermitted: metadata quorum",
         "NotPermitted: reassignments",
+        "NotPermitted: replication",
         "NotPermitted: log directories",
     ];
     check(3, fault, &expected);

@@ -1,6 +1,6 @@
 //! Assigns each followed partition to a fetcher task, and starts and stops those tasks.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use ottla_log::{FsStorage, Storage};
@@ -100,11 +100,25 @@ impl<S: Storage> ReplicaFetcherManager<S> {
         let state = self.state.lock();
         let active = state.tasks.iter().filter(|(_, fetcher)| fetcher.partition_count > 0);
 
-        active
-            .filter_map(|((leader, _), it)| {
-                Some((*leader, it.metrics.lasting_error.lock().clone()?))
-            })
-            .collect()
+        let mut errors = BTreeMap::new();
+        let mut rejections = BTreeMap::new();
+        let mut accepting = BTreeSet::new();
+
+        for ((leader, _), fetcher) in active {
+            if let Some(error) = fetcher.metrics.lasting_error.lock().clone() {
+                errors.insert(*leader, error);
+            }
+            if let Some(rejection) = fetcher.metrics.lasting_rejection.lock().clone() {
+                rejections.insert(*leader, rejection);
+            } else {
+                accepting.insert(*leader);
+            }
+        }
+
+        // If only some fetchers are rejected, their partitions are the cause, such as those of a new topic.
+        rejections.retain(|leader, _| !accepting.contains(leader));
+        errors.extend(rejections);
+        errors
     }
 
     /// Passes a partition that has moved to another log directory on to that directory's fetcher. Only its current

@@ -15,6 +15,8 @@ pub(super) struct FetcherMetrics {
     meters: Mutex<Option<FetcherMeters>>,
     /// The last error, while the requests keep failing.
     pub(super) lasting_error: Mutex<Option<String>>,
+    /// The error, while the leader responds but keeps rejecting all of this fetcher's partitions.
+    pub(super) lasting_rejection: Mutex<Option<String>>,
 }
 
 struct FetcherMeters {

@@ -392,7 +392,21 @@ fn wrong_address_on_one_of_two_listeners_is_named_on_both() -> Result<()> {
         nodes[0].ottla(&format!("topic create t-{} -p 3 -r 3", plaintext.replace(':', "-")), "")?;
         expect_causes(nodes[0].bootstrap(), &http, expected).context(advertised)?;
     }
-    Ok(())
+
+    // Another spelling of broker 2's address, which responds, but leads none of broker 3's partitions.
+    let alias = nodes[1].listener("INTERNAL")?.replace("localhost", "127.0.0.1");
+    nodes[2].stop()?;
+    nodes[2]
+        .set_property("advertised.listeners", &format!("PLAINTEXT://{own},INTERNAL://{alias}"))?;
+    nodes[2].start_as(NodeKind::Ottla)?;
+    nodes[0].ottla("topic create misdirected -p 3 -r 3", "")?;
+
+    let mut last = Ok(Vec::new());
+    let waited = wait_until("the rejected fetches", TIMEOUT, || {
+        last = report(nodes[0].bootstrap(), "cluster health").and_then(|it| causes(&it));
+        matches!(last.as_deref(), Ok([only]) if only.contains("cannot fetch from broker 3: every fetch is rejected"))
+    });
+    waited.with_context(|| format!("found {last:?}"))
 }
 
 #[test]

@@ -48,8 +48,18 @@ pub(super) async fn observe(
     broker.configs = configs.map_err(|it| Gap::from_error(&it, "DescribeConfigs on the cluster"));
 
     if broker.runs_ottla() == Some(true) {
-        broker.storage_problems = read_status(admin, &broker.node, "ottla.status.problems").await;
-        broker.fetch_errors = read_status(admin, &broker.node, "ottla.status.fetch.errors").await;
+        // If this request fails, so does that for the directories, which reports it.
+        let problems = read_status(admin, &broker.node, "ottla.status.problems").await;
+        broker.storage_problems = problems.ok().flatten().unwrap_or_default();
+
+        match read_status(admin, &broker.node, "ottla.status.fetch.errors").await {
+            Ok(Some(errors)) => broker.fetch_errors = errors,
+            Ok(None) => {
+                broker.fetch_errors_gap =
+                    Some(Gap::unknown("a broker's release does not report it"));
+            }
+            Err(error) => broker.fetch_errors_gap = Some(Gap::unknown(error)),
+        }
     }
 
     // Last, because a hung disk may block it.
@@ -57,10 +67,14 @@ pub(super) async fn observe(
     broker
 }
 
-/// An earlier release has no such page. A failure shows in the next request.
-async fn read_status<T: DeserializeOwned + Default>(admin: &Admin, node: &Node, key: &str) -> T {
-    let text = fetch_status(admin, node, key).await.unwrap_or_default();
-    serde_json::from_str(&text).unwrap_or_default()
+/// `None` from a release that lacks the page, or has another format.
+async fn read_status<T: DeserializeOwned>(
+    admin: &Admin,
+    node: &Node,
+    key: &str,
+) -> Result<Option<T>, ClientError> {
+    let text = fetch_status(admin, node, key).await?;
+    Ok(serde_json::from_str(&text).ok())
 }
 
 /// The text of a status page, joined from its parts; empty if the broker has no such page.

@@ -52,6 +52,26 @@ fn refused_loopback_address_is_a_failure_only_if_that_of_another_broker_works() 
 }
 
 #[test]
+fn sidecar_listeners_and_published_ports_are_only_advisories() {
+    type Address = fn(u32) -> String;
+
+    let setups: [(Address, _); 2] = [
+        (|_| "localhost:1".to_owned(), Probe::Connects),
+        (|id| format!("b{id}:29092"), Probe::Refused),
+    ];
+    for (address, probe) in setups {
+        let mut observed = Observations::of_brokers(3);
+        observed.use_two_listeners(Vantage::Broker);
+        for id in 1..=3 {
+            observed.advertise(id, "PLAINTEXT", &address(id), Some(probe.clone()));
+        }
+
+        assert!(diagnose(&observed).findings.is_empty(), "{}", address(1));
+        assert_eq!(listeners::advisories(&observed).len(), 1, "{}", address(1));
+    }
+}
+
+#[test]
 fn console_reports_missing_and_unknown_listeners_but_not_those_of_a_stopped_broker() {
     type Fault = fn(&mut Observations);
 
