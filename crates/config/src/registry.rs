@@ -181,6 +181,8 @@ mod tests {
     fn registry_is_anonymous_only_without_security_or_on_request() {
         let named = "ottla.schema.registry.security.listener.name=a";
         let kerberos = "listener.name.b.sasl.enabled.mechanisms=GSSAPI";
+        let jaas = "listener.name.b.gssapi.sasl.jaas.config=com.sun.security.auth.module.Krb5LoginModule \
+                    required useKeyTab=true storeKey=true keyTab=\"/etc/kafka.keytab\" principal=\"kafka/host@R\";";
         let rejected = "the schema registry needs a listener with";
 
         for (protocols, more, expected) in [
@@ -190,7 +192,7 @@ mod tests {
             (["SSL", "PLAINTEXT"], &["ssl.client.auth=required"], "A"),
             (["PLAINTEXT", "PLAINTEXT"], &[AUTHORIZER], rejected),
             (["PLAINTEXT", "SSL"], &[AUTHORIZER, "ssl.client.auth=requested"], rejected),
-            (["PLAINTEXT", "SASL_PLAINTEXT"], &[kerberos], rejected),
+            (["PLAINTEXT", "SASL_PLAINTEXT"], &[kerberos, jaas], rejected),
             (["PLAINTEXT", "SASL_PLAINTEXT"], &[AUTHORIZER, named], "A"),
         ] {
             let selected = select(protocols, more);

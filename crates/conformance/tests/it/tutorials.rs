@@ -74,6 +74,20 @@ fn queues_page_matches_actual_output() -> Result<()> {
 }
 
 #[test]
+fn schema_registry_page_matches_actual_output() -> Result<()> {
+    let programs = ottla_testkit::peer_path("sr-python/bin");
+    if !programs.exists() {
+        report_skip("the schema registry guide", "sr-python", "the client is not installed");
+        return Ok(());
+    }
+
+    let path = format!("{}:$PATH", programs.display());
+    let own = [("PATH", &*path)];
+    let terminal = Terminal::without_node(&[9092, 9093, 9404], &[&own, ONE_NODE].concat())?;
+    check_page("../../docs/develop/schema-registry.md", terminal)
+}
+
+#[test]
 fn tiered_storage_page_matches_actual_output() -> Result<()> {
     let programs = ottla_testkit::peer_path("minio/conda/bin");
     if !programs.exists() {
@@ -238,16 +252,15 @@ fn check_page_in(path: &str, terminal: &mut Terminal) -> Result<()> {
     let page = read_page(path)?;
     let mut actual = String::new();
     let mut block = None;
-    let mut properties = String::new();
+    let mut file_text = String::new();
     let mut lines = page.lines().peekable();
     while let Some(line) = lines.next() {
         match (block, line.strip_prefix("```")) {
             (None, Some(kind)) => block = Some(kind),
             (Some(kind), Some(_)) => {
-                if let Some(file) = kind.strip_prefix("properties") {
-                    let file = Some(file.trim()).filter(|file| !file.is_empty());
-                    let path = terminal.work_dir.join(file.unwrap_or("server.properties"));
-                    std::fs::write(path, terminal.to_real_ports(&std::mem::take(&mut properties)))?;
+                if let Some(file) = file_of_block(kind) {
+                    let text = terminal.to_real_ports(&std::mem::take(&mut file_text));
+                    std::fs::write(terminal.work_dir.join(file), text)?;
                 }
                 block = None;
             }
@@ -262,14 +275,22 @@ fn check_page_in(path: &str, terminal: &mut Terminal) -> Result<()> {
                 }
                 continue;
             }
-            (Some(kind), None) if kind.starts_with("properties") => {
-                properties += &format!("{line}\n");
+            (Some(kind), None) if file_of_block(kind).is_some() => {
+                file_text += &format!("{line}\n");
             }
             (_, None) => {}
         }
         actual += &format!("{line}\n");
     }
     check_expected_file(&actual, path)
+}
+
+/// The file that a code block stands for: its name follows the language.
+fn file_of_block(kind: &str) -> Option<&str> {
+    match kind.split_once(' ') {
+        Some((_, file)) => Some(file),
+        None => (kind == "properties").then_some("server.properties"),
+    }
 }
 
 /// Compares the output with the committed file. `UPDATE_EXPECT=1` rewrites the file.

@@ -28,7 +28,7 @@ impl<'a> Call<'a> {
         fail(code::DENIED, message)
     }
 
-    /// Deserializers fetch references by subject and version, so whoever may read a schema may read those too.
+    /// Deserializers fetch references by subject and version, so Describe on a schema covers those too.
     pub(super) fn authorize_version(&self, name: &str, number: i32) -> Result<String, ApiError> {
         if number != LATEST
             && !self.can_describe(name)

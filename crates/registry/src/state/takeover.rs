@@ -111,7 +111,7 @@ impl State {
         });
         if has_deleted_id {
             warnings.push(
-                "the highest id was deleted permanently, and other registries issue it again after \
+                "the highest id is reserved or was deleted permanently, and other registries issue it again after \
                  compaction; register a new schema first"
                     .to_owned(),
             );

@@ -48,6 +48,13 @@ pub(super) const SMOKE_TESTS: &[(&str, &[&str])] = &[
             "server node::migrate::rehearsal_stops_at_corruption_and_at_a_second_node",
         ],
     ),
+    (
+        "schema registry",
+        &[
+            "server node::schema_registry::schemas_are_served_after_a_crash",
+            "server node::schema_registry::validation::payloads_of_all_types_are_checked_under_their_record_names",
+        ],
+    ),
     ("web console", &["conformance smoke::web_console_serves_its_page_and_lists_topics"]),
     (
         "tools",
@@ -269,7 +276,7 @@ pub(crate) const SUITES: &[Suite] = &[
             "conformance tools",
             "conformance tutorials",
         ],
-        peers: &["java", "kafka-4.4", "minio"],
+        peers: &["java", "kafka-4.4", "minio", "sr-python"],
         paths: &[
             "crates/admin/",
             "crates/cli",
@@ -279,6 +286,7 @@ pub(crate) const SUITES: &[Suite] = &[
             "docs/operate/retention.md",
             "docs/start/five-minutes.md",
             "docs/develop/queues.md",
+            "docs/develop/schema-registry.md",
             "docs/operate/running-a-cluster.md",
             "docs/operate/tiered-storage.md",
         ],
