@@ -192,7 +192,7 @@ impl<S: Storage> FetcherTask<S> {
             std::mem::replace(&mut *self.metrics.lasting_rejection.lock(), error.clone());
 
         if let (None, Some(error)) = (previous, error) {
-            tracing::warn!(leader = %self.leader, error, "fetch requests to the leader keep failing");
+            tracing::warn!(leader = %self.leader, fetcher = self.number, error, "the leader keeps rejecting one fetcher's partitions");
         }
     }
 

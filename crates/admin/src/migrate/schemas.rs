@@ -18,6 +18,12 @@ const NO_SCHEMAS: Kind = Kind {
     advice: "Ottla validates against this cluster's _schemas, not confluent.schema.registry.url, and would reject all \
      records. Disable the validation, and enable it again after the migration and `ottla schema import`.",
 };
+const VALIDATION_SOURCE: Kind = Kind {
+    problem: "schema_validation_source",
+    severity: Severity::Warning,
+    advice: "Ottla validates against this cluster's _schemas, not confluent.schema.registry.url. Unless that topic has the \
+     current schemas and the brokers may read it, disable the validation first, or all records will be rejected.",
+};
 pub(super) const MANAGED_REGISTRY: Kind = Kind {
     problem: "schema_registry_managed",
     severity: Severity::Blocker,
@@ -40,18 +46,20 @@ const VALIDATION_PREFIXES: [&str; 5] = [
 ];
 
 pub(super) fn check_way_to_ottla(inventory: &Inventory, found: &mut Obstacles) {
-    if let Some(topic) = inventory.topics.iter().find(|it| it.name == TOPIC) {
-        if !RegistryConfig::is_managed(&visible_overrides(topic)) {
+    let (kind, detail) = match inventory.topics.iter().find(|it| it.name == TOPIC) {
+        Some(topic) if RegistryConfig::is_managed(&visible_overrides(topic)) => return,
+        Some(topic) => {
             let detail = "a schema registry stores its schemas in this cluster";
             found.add(EXTERNAL_REGISTRY, detail.to_owned(), Some(topic.name.clone()));
+
+            (VALIDATION_SOURCE, "topics validate schemas".to_owned())
         }
-        return;
-    }
+        None => (NO_SCHEMAS, format!("topics validate schemas, but the cluster has no {TOPIC}")),
+    };
 
     for topic in &inventory.topics {
         if SchemaValidationConfig::read(&visible_overrides(topic)).is_some_and(|it| it.rejects) {
-            let detail = format!("topics validate schemas, but the cluster has no {TOPIC}");
-            found.add(NO_SCHEMAS, detail, Some(topic.name.clone()));
+            found.add(kind, detail.clone(), Some(topic.name.clone()));
         }
     }
 }

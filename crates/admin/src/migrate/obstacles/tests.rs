@@ -186,7 +186,11 @@ fn schemas_topic_and_validation_are_named_in_both_directions() {
 
     for (topics, there, back) in [
         (&[external][..], &["external_schema_registry"][..], &[][..]),
-        (&[external, confluent], &["external_schema_registry"], &[validation]),
+        (
+            &[external, confluent],
+            &["external_schema_registry", "schema_validation_source"],
+            &[validation],
+        ),
         (&[confluent], &["schema_validation_without_schemas"], &[validation]),
         (&[counting], &[], &[validation]),
         (&[counting, managed], &[], &["schema_registry_managed", validation]),

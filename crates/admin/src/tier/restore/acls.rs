@@ -38,7 +38,7 @@ pub(super) async fn select(
     }
 
     // The warnings need the narrowed ACLs for a whole cluster too.
-    let narrowed: Vec<_> = all.iter().flat_map(|acl| narrow(acl, &names)).collect();
+    let narrowed = narrow_all(&all, &names);
     let mut selected = if is_whole_cluster { all } else { narrowed.clone() };
 
     let current: HashSet<_> = match admin.describe_acls(&AclFilter::default()).await {
@@ -114,6 +114,23 @@ fn decode(saved: &AclBackup) -> Option<Acl> {
     })
 }
 
+/// The ACLs on `topics`, and the DENY ACLs on their subjects, to which a topic's ALLOW ACLs extend.
+fn narrow_all(acls: &[Acl], topics: &BTreeSet<&str>) -> Vec<Acl> {
+    let subjects =
+        Vec::from_iter(topics.iter().flat_map(|it| [format!("@{it}-key"), format!("@{it}-value")]));
+    let subjects = BTreeSet::from_iter(subjects.iter().map(String::as_str));
+
+    let mut narrowed = Vec::new();
+    for acl in acls {
+        narrowed.extend(narrow(acl, topics));
+
+        if acl.permission == Permission::Deny && acl.resource_name.starts_with('@') {
+            narrowed.extend(narrow(acl, &subjects));
+        }
+    }
+    narrowed
+}
+
 /// One literal ACL for each of the topics to which `acl` applies, so that it grants nothing on any other topic.
 fn narrow(acl: &Acl, topics: &BTreeSet<&str>) -> Vec<Acl> {
     let start = if acl.is_for_all_names() { "" } else { acl.resource_name.as_str() };
@@ -128,4 +145,36 @@ fn narrow(acl: &Acl, topics: &BTreeSet<&str>) -> Vec<Acl> {
         ..acl.clone()
     };
     topics.range(start..).take_while(applies).map(narrowed).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn named_topics_keep_the_denials_on_their_subjects() {
+        let acl = |permission, pattern_type, name: &str| Acl {
+            resource_type: ResourceType::Topic,
+            resource_name: name.to_owned(),
+            pattern_type,
+            principal: "User:ada".parse().unwrap(),
+            host: "*".to_owned(),
+            operation: Operation::Write,
+            permission,
+        };
+
+        for (permission, pattern, name, expected) in [
+            (Permission::Deny, PatternType::Literal, "@orders-value", &["@orders-value"][..]),
+            (Permission::Deny, PatternType::Prefixed, "@", &["@orders-key", "@orders-value"]),
+            (Permission::Deny, PatternType::Literal, "@other-value", &[]),
+            (Permission::Deny, PatternType::Literal, "*", &["orders"]),
+            (Permission::Allow, PatternType::Prefixed, "@", &[]),
+        ] {
+            let narrowed =
+                narrow_all(&[acl(permission, pattern, name)], &BTreeSet::from(["orders"]));
+            let expected = expected.iter().map(|it| acl(permission, PatternType::Literal, it));
+
+            assert_eq!(narrowed, Vec::from_iter(expected), "{name}");
+        }
+    }
 }

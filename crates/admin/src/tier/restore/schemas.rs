@@ -45,6 +45,28 @@ impl SchemasPlan {
         existing: &[TopicMetadata],
         reporter: &dyn Reporter,
     ) -> Result<Option<Self>, Failure> {
+        let is_selected = topics.iter().any(|it| it.new.name == TOPIC);
+
+        match Self::compare_with_copy(admin, store, source, topics, existing, reporter).await {
+            // The comparison only yields warnings then, and must not hold up the other topics.
+            Err(failure) if !is_selected => {
+                reporter.warn(&format!(
+                    "cannot check whether this cluster has the schemas of these topics: {failure}"
+                ));
+                Ok(None)
+            }
+            planned => planned,
+        }
+    }
+
+    async fn compare_with_copy(
+        admin: &Admin,
+        store: &Store,
+        source: &SchemasSource,
+        topics: &mut [TopicPlan],
+        existing: &[TopicMetadata],
+        reporter: &dyn Reporter,
+    ) -> Result<Option<Self>, Failure> {
         let existing = existing.iter().find(|it| it.name == TOPIC);
         source.warn_of_unknown_schemas(topics, reporter);
 
