@@ -207,6 +207,7 @@ fn every_metric_in_the_table_is_exported() {
     let bucket = TempDir::new("bucket").unwrap();
     let options = NodeOptions::default()
         .with_property("ottla.http.listener", &address)
+        .with_property("ottla.schema.registry.listener", &free_address().unwrap())
         .with_property("ottla.tier.url", &format!("file://{}", bucket.path().display()));
     let node = running_node(options).unwrap();
     let bootstrap = node.bootstrap();
@@ -221,11 +222,12 @@ fn every_metric_in_the_table_is_exported() {
     run_ok(&["-b", bootstrap, "produce", "t"], "one\n").unwrap();
     let consume = ["-b", bootstrap, "consume", "t", "--from-beginning", "-e", "--group", "g"];
     assert_eq!(run_ok(&consume, "").unwrap(), "one\n");
+    run_ok(&["-b", bootstrap, "schema", "list"], "").unwrap();
     let (_, text) = http_get(&address, "/metrics").unwrap();
     let areas = ottla_metrics::table::ALL.iter();
     let names = areas.flat_map(|area| area.metrics).map(|metric| metric.prometheus_name());
     // A single node has no leader to fetch from, and without TLS it has no certificate. The share group tests cover the
-    // share group metrics, and those of tiered storage the sizes in percent.
+    // share group metrics, and those of tiered storage the sizes in percent. Validation metrics need a validated topic.
     let absent = [
         "kafka_server_fetcher",
         "ottla_certificate",
@@ -235,6 +237,7 @@ fn every_metric_in_the_table_is_exported() {
         "kafka_server_sharegroupmetrics_topicpartitions",
         "kafka_server_share_coordinator_metrics_last_pruned",
         "ottla_share_group_lag",
+        "ottla_schema_validation",
         "kafka_log_remote_remotelogmanager_retentionsize",
         "kafka_log_remote_remotelogmanager_localretentionsize",
     ];
