@@ -109,7 +109,7 @@ impl BatchCheck<'_> {
             Err(error) => malformed(&error),
         };
 
-        // The log verifies the checksum later. Damage in transit must stay a retriable error.
+        // The log verifies the checksum later. Corruption in transit must stay a retriable error.
         let is_rejected = matches!(verdict, Verdict::Malformed(_) | Verdict::Invalid { .. });
         if is_rejected && check_crc(batch).is_err() {
             return Verdict::Malformed(ErrorCode::CorruptMessage.into());

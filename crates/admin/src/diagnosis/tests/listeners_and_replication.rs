@@ -113,7 +113,7 @@ fn client_is_told_of_a_shared_inter_broker_address() {
 }
 
 #[test]
-fn leader_that_nobody_can_fetch_from_is_the_cause() {
+fn leader_that_no_follower_can_fetch_from_is_the_cause() {
     const FETCHES: &str = "brokers 1, 2 cannot fetch from broker 3: refused";
     const ADDRESS: &str = "Failed: broker 3 is not reachable at the advertised address (b3:9093: connection refused), \
         on the inter-broker listener INTERNAL";

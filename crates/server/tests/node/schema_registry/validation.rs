@@ -74,10 +74,10 @@ fn id_must_be_registered_under_the_topics_subject() -> Result<()> {
     check(&mut producer, "t", with_header(Some(&own), &other[..5])?, "schema id 2")?;
     check(&mut producer, "t", with_header(None, b"")?, "")?;
 
-    let mut damaged = batch(Compression::None, &[&own])?.to_vec();
-    let magic_at = damaged.len() - own.len() - 1;
-    damaged[magic_at] = 9;
-    let result = producer.produce("t", damaged.into())?;
+    let mut corrupt = batch(Compression::None, &[&own])?.to_vec();
+    let magic_at = corrupt.len() - own.len() - 1;
+    corrupt[magic_at] = 9;
+    let result = producer.produce("t", corrupt.into())?;
     ensure!(result.error_code == ErrorCode::CorruptMessage.code(), "{result:?}");
 
     node.ottla("topic alter t --config confluent.value.schema.validation=false", "")?;
