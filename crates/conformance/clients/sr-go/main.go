@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"os"
 	"runtime/debug"
+	"slices"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/sr"
 )
@@ -82,7 +84,7 @@ func read() {
 	step("text of an id")(client.SchemaTextByID(ctx, 1))
 	step("subjects of an id")(client.SubjectsByID(ctx, 1))
 	step("versions of an id")(client.SchemaVersionsByID(ctx, 1))
-	step("usages of an id")(client.SchemaUsagesByID(ctx, 1))
+	step("usages of an id")(sorted(client.SchemaUsagesByID(ctx, 1)))
 
 	version, err := client.SchemaByVersion(ctx, orders, 1)
 	step("GUID")(version.GUID, err)
@@ -181,6 +183,12 @@ func level(results []sr.CompatibilityResult) (any, error) {
 
 func mode(results []sr.ModeResult) (any, error) {
 	return results[0].Mode, results[0].Err
+}
+
+// sorted orders what the client returns in the random order of a Go map.
+func sorted(schemas []sr.SubjectSchema, err error) (any, error) {
+	slices.SortFunc(schemas, func(a, b sr.SubjectSchema) int { return strings.Compare(a.Subject, b.Subject) })
+	return schemas, err
 }
 
 // step returns a function that prints the outcome of a call.
