@@ -36,8 +36,10 @@ pub struct SchemasHeader {
     pub start_offset: u64,
     /// The high watermark. A copy may also have later records.
     pub end_offset: u64,
-    /// The largest record timestamp, which distinguishes diverged logs of the same length.
+    /// No record before `end_offset` has a larger timestamp. `None` if that is not known.
     pub max_timestamp: Option<i64>,
+    /// The [checksum](SchemasRecord::checksum) of the record directly before `end_offset`, if there is one.
+    pub last_checksum: Option<u32>,
     /// Whether the cluster's own registry manages the topic.
     pub is_managed: bool,
 }
@@ -182,6 +184,11 @@ impl SchemasRecord {
             key: self.key.as_ref().map(|it| BASE64.encode(it)),
             value: self.value.as_ref().map(|it| BASE64.encode(it)),
         })
+    }
+
+    /// The CRC-32C of the line.
+    pub fn checksum(&self) -> u32 {
+        crc32c(&self.encode())
     }
 
     fn decode(line: &[u8]) -> Result<Self, String> {

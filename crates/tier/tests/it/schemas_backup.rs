@@ -15,6 +15,7 @@ fn copy_of_version_1_is_read_and_written() {
     ];
     assert_eq!(copy.records, expected);
     assert_eq!((copy.header.end_offset, copy.header.is_managed), (9, true));
+    assert_eq!(copy.header.last_checksum, Some(expected[1].checksum()));
 
     let mut lines = vec![copy.header.encode()];
     lines.extend(copy.records.iter().map(SchemasRecord::encode));
@@ -49,6 +50,7 @@ fn largest_header_fits_its_fixed_size() {
     header.start_offset = u64::MAX;
     header.end_offset = u64::MAX;
     header.max_timestamp = Some(i64::MIN);
+    header.last_checksum = Some(u32::MAX);
 
     assert_eq!(header.encode().len(), SchemasHeader::BYTES);
     assert_eq!(SchemasHeader::decode(&header.encode()), Ok(header));

@@ -1,26 +1,23 @@
 //! Keeps a copy of `_schemas` beside the backup, whichever registry writes the topic. Without it, restored records could
 //! not be decoded.
 
-use std::time::Duration;
+mod topic;
 
-use ottla_client::{Admin, Client, Consumer, ConsumerOptions, OffsetAt, OffsetSpec};
-use ottla_config::{RegistryConfig, TopicTieringConfig};
+use ottla_client::{Client, Consumer};
+use ottla_config::TopicTieringConfig;
 use ottla_metadata::{ClusterImage, ConfigResource};
 use ottla_metrics::table;
 use ottla_tier::{
     METADATA_TOPIC, ObjectStore as _, SchemasBackup, SchemasHeader, SchemasRecord, Upload as _,
 };
-use ottla_types::{MonoTime, Offset, PartitionIndex, Timestamp};
+use ottla_types::{MonoTime, Offset, Timestamp};
 
+use self::topic::{POLL_TIMEOUT, consumer_at, find_loss, look_up_state};
 use super::{CHECK_INTERVAL, Error, backup_key, connect, get_if_exists};
 use crate::context::Context;
 use crate::store::MeteredUpload;
 
 const TOPIC: &str = SchemasBackup::TOPIC;
-const PARTITION: PartitionIndex = PartitionIndex(0);
-
-const FETCH_BYTES_MAX: u32 = 1 << 20;
-const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 
 pub(super) async fn run(context: &Context) {
     let interval = context.config().backup_interval;
@@ -89,7 +86,14 @@ impl Writer {
         }
 
         if !is_saved(self.stored) {
-            reject_loss(&key, self.stored, &current)?;
+            if let Some(stored) = &self.stored
+                && let Some(loss) = find_loss(&client, stored, &current).await?
+            {
+                let advice =
+                    "if its records are lost for good, move the object away to get a new copy";
+                return Err(format!("not replacing {key}, because {loss}; {advice}").into());
+            }
+
             upload(context, &key, client, &current).await?;
             self.stored = Some(current);
         } else if newest != self.covered {
@@ -109,29 +113,6 @@ fn newest_remote_timestamp(context: &Context) -> Option<Timestamp> {
     last_segments.map(|it| it.max_timestamp).max()
 }
 
-async fn look_up_state(context: &Context, client: &Client) -> Result<SchemasHeader, Error> {
-    let admin = Admin::new(client.clone());
-    let mut state = SchemasHeader::default();
-    state.time_ms = context.node.clock.wall().as_millis();
-
-    state.max_timestamp = look_up(&admin, OffsetSpec::MaxTimestamp).await?.timestamp.map(|it| it.0);
-    state.start_offset = look_up_offset(&admin, OffsetSpec::Earliest).await?;
-    state.end_offset = look_up_offset(&admin, OffsetSpec::Latest).await?;
-
-    let configs = context.node.image.load().config(&ConfigResource::topic(TOPIC)).cloned();
-    state.is_managed = configs.is_some_and(|it| RegistryConfig::is_managed(&it));
-    Ok(state)
-}
-
-async fn look_up_offset(admin: &Admin, spec: OffsetSpec) -> Result<u64, Error> {
-    Ok(look_up(admin, spec).await?.offset.ok_or("the leader returned no offset")?.0)
-}
-
-async fn look_up(admin: &Admin, spec: OffsetSpec) -> Result<OffsetAt, Error> {
-    let mut results = admin.list_offsets(TOPIC, &[PARTITION], spec).await?;
-    Ok(results.remove(&PARTITION).ok_or("the leader's response lacks the partition")??)
-}
-
 /// An unreadable header is an error, because the copy may be a newer release's, or have schemas that the topic has lost.
 async fn download_header(context: &Context, key: &str) -> Result<Option<SchemasHeader>, Error> {
     let range = 0..SchemasHeader::BYTES as u64;
@@ -141,23 +122,6 @@ async fn download_header(context: &Context, key: &str) -> Result<Option<SchemasH
         format!("not replacing {key}, because {reason}; move it away to get a new copy")
     })?;
     Ok(Some(header))
-}
-
-fn reject_loss(
-    key: &str,
-    stored: Option<SchemasHeader>,
-    current: &SchemasHeader,
-) -> Result<(), Error> {
-    let Some(stored) = stored.filter(|it| current.has_lost_records_since(it)) else {
-        return Ok(());
-    };
-
-    let text = format!(
-        "not replacing {key}, which has offsets {}..{} while the topic has only {}..{}; if those records are lost, \
-         move the object away to get a new copy",
-        stored.start_offset, stored.end_offset, current.start_offset, current.end_offset
-    );
-    Err(text.into())
 }
 
 /// Streams the topic to the store. The old copy stays until the new one is complete.
@@ -186,13 +150,7 @@ async fn write_records(
     header: &SchemasHeader,
 ) -> Result<usize, Error> {
     let timeout = client.options().api_timeout;
-    let mut options = ConsumerOptions::default();
-    options.reset = None;
-    options.max_wait = POLL_TIMEOUT;
-    options.max_bytes = FETCH_BYTES_MAX;
-
-    let mut consumer = Consumer::new(client, options);
-    consumer.assign(TOPIC, PARTITION, Offset(header.start_offset));
+    let mut consumer = consumer_at(client, Offset(header.start_offset));
 
     // Reads to the latest high watermark, because compaction may have replaced a record with one after `end_offset`.
     let is_complete = |consumer: &Consumer| {

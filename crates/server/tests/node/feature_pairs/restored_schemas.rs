@@ -2,9 +2,11 @@
 
 use std::io::Write as _;
 use std::net::TcpStream;
+use std::path::PathBuf;
+use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_testkit::{Node, ProgramOutput, TempDir, free_port, http_get, wait_until};
+use ottla_testkit::{Node, NodeKind, ProgramOutput, TempDir, free_port, http_get, wait_until};
 use ottla_tier::SchemasHeader;
 use serde_json::{Value, json};
 
@@ -135,6 +137,15 @@ fn restored_registry_has_every_id_and_assigns_none_again() -> Result<()> {
     std::fs::write(&copy, [&header.encode(), &object[SchemasHeader::BYTES..]].concat())?;
     check_failure("outdated", &new.restore("--dry-run")?, 0, &["complete only until"])?;
 
+    std::fs::write(&copy, &object[..object.len() / 2])?;
+    check_failure("corrupt", &new.restore("--dry-run")?, 1, &["cannot read the copy"])?;
+    check_failure(
+        "corrupt, not named",
+        &new.restore("t --dry-run")?,
+        0,
+        &["cannot check whether"],
+    )?;
+
     std::fs::remove_file(&copy)?;
     check_failure("no copy", &new.restore("--dry-run")?, 0, &["no copy of _schemas"])?;
     std::fs::write(&copy, object)?;
@@ -169,4 +180,64 @@ fn restored_registry_has_every_id_and_assigns_none_again() -> Result<()> {
     ensure!(repeated.stdout.contains("Restored 0 topics"), "{repeated:?}");
     ensure!(new.node.consume("t")? == RECORD);
     new.node.ottla("produce t", RECORD).map(drop)
+}
+
+/// Waits until the bucket has a copy with this end offset, and returns its path and header.
+fn wait_for_copy(store: &TempDir, end_offset: u64) -> Result<(PathBuf, SchemasHeader)> {
+    let read = || {
+        let path = find_objects(store, "*.schemas").ok()?.pop()?;
+        let header = SchemasHeader::decode(&std::fs::read(&path).ok()?).ok()?;
+        (header.end_offset == end_offset).then_some((path, header))
+    };
+
+    wait_until("the copy of _schemas", TIMEOUT, || read().is_some())?;
+    read().context("the copy has changed again")
+}
+
+#[test]
+fn copy_is_kept_if_the_topic_has_lost_records_and_grown_again() -> Result<()> {
+    let store = TempDir::new("store")?;
+    let mut registry = Registry::start(&store)?;
+    create_assigned_topic(registry.node.bootstrap(), "t", "1", TIERED)?;
+    ensure!(registry.register("a", "int")? == 1);
+    wait_for_copy(&store, 1)?;
+
+    registry.node.stop()?;
+    let data = registry.node.data_dir();
+    let cold_backup = registry.node.dir().join("cold-backup");
+    ensure!(Command::new("cp").arg("-a").args([&data, &cold_backup]).status()?.success());
+
+    registry.node.start_as(NodeKind::Ottla)?;
+    ensure!(registry.register("lost", "long")? == 2);
+    let (copy, header) = wait_for_copy(&store, 2)?;
+    registry.node.stop()?;
+
+    // The broker must not see the short topic, so that only the records' contents show the loss.
+    std::fs::remove_dir_all(&data)?;
+    std::fs::rename(&cold_backup, &data)?;
+    registry.node.set_property("ottla.tier.backup.interval.ms", "0")?;
+    registry.node.start_as(NodeKind::Ottla)?;
+    ensure!(registry.register("b", "float")? == 2 && registry.register("c", "bytes")? == 3);
+    registry.node.set_property("ottla.tier.backup.interval.ms", "100")?;
+
+    let records = std::fs::read(&copy)?.split_off(SchemasHeader::BYTES);
+    let mut without_timestamp = header;
+    without_timestamp.max_timestamp = None;
+    let mut without_checksum = header;
+    without_checksum.last_checksum = None;
+
+    for (times, header) in (1..).zip([without_timestamp, without_checksum]) {
+        let object = [header.encode(), records.clone()].concat();
+        registry.node.stop()?;
+        std::fs::write(&copy, &object)?;
+
+        registry.node.start_as(NodeKind::Ottla)?;
+        registry.node.wait_for_log("has another record at offset 1", times)?;
+        ensure!(std::fs::read(&copy)? == object);
+    }
+
+    std::fs::remove_file(&copy)?;
+    wait_for_copy(&store, 3)?;
+    registry.register("d", "string")?;
+    wait_for_copy(&store, 4).map(drop)
 }
