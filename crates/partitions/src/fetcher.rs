@@ -187,7 +187,7 @@ impl<S: Storage> FetcherTask<S> {
     }
 
     fn track_rejections(&mut self, response: &FetchResponse, now: MonoTime) {
-        let error = self.rejections.record(response, now);
+        let error = self.rejections.record(response, self.core.session_size(), now);
         let previous =
             std::mem::replace(&mut *self.metrics.lasting_rejection.lock(), error.clone());
 

@@ -215,6 +215,11 @@ impl<K: Copy + Ord + Hash> Fetcher<K> {
         removed
     }
 
+    /// The number of partitions that the last planned request fetches, including those that it does not repeat.
+    pub fn session_size(&self) -> usize {
+        self.sent.len()
+    }
+
     /// Records the session id from the leader's response, which is 0 if there is no session.
     pub fn advance_session(&mut self, session_id: i32) {
         self.session_id = session_id;

@@ -78,7 +78,7 @@ pub(crate) struct BrokerObservation {
     pub(super) storage_problems: Vec<String>,
     /// The ids of the leaders that an Ottla broker keeps failing to fetch from, each with the last error.
     pub(super) fetch_errors: Vec<(u32, String)>,
-    /// Why the request for those has failed.
+    /// Why those are not known.
     pub(super) fetch_errors_gap: Option<Gap>,
 }
 

@@ -24,9 +24,15 @@ pub(super) struct Rejections {
 }
 
 impl Rejections {
-    /// Records a response. Returns the error for the operator if the rejections have lasted.
-    pub(super) fn record(&mut self, response: &FetchResponse, now: MonoTime) -> Option<String> {
-        let Some(code) = rejection_of(response) else {
+    /// Records the response for a session with `fetched` partitions. Returns the error for the operator if the
+    /// rejections have lasted.
+    pub(super) fn record(
+        &mut self,
+        response: &FetchResponse,
+        fetched: usize,
+        now: MonoTime,
+    ) -> Option<String> {
+        let Some(code) = rejection_of(response, fetched) else {
             self.since = None;
             return None;
         };
@@ -38,14 +44,20 @@ impl Rejections {
     }
 }
 
-/// The error code, if the whole response or each of its partitions is rejected.
-fn rejection_of(response: &FetchResponse) -> Option<ErrorCode> {
+/// The error code, if the whole response or each fetched partition is rejected.
+fn rejection_of(response: &FetchResponse, fetched: usize) -> Option<ErrorCode> {
     let as_rejection = |code| REJECTIONS.into_iter().find(|it| it.code() == code);
     if response.error_code != 0 {
         return as_rejection(response.error_code);
     }
 
-    let mut codes = response.responses.iter().flat_map(|it| &it.partitions).map(|it| it.error_code);
+    // An incremental response omits the partitions that have neither news nor an error.
+    let partitions = response.responses.iter().flat_map(|it| &it.partitions);
+    if partitions.clone().count() < fetched {
+        return None;
+    }
+
+    let mut codes = partitions.map(|it| it.error_code);
     let first = as_rejection(codes.next()?)?;
     codes.all(|code| as_rejection(code).is_some()).then_some(first)
 }
@@ -71,17 +83,18 @@ mod tests {
         let rejected = ErrorCode::NotLeaderOrFollower.code();
         let mut rejections = Rejections::default();
 
-        for (millis, codes, is_reported) in [
-            (0, &[rejected, rejected][..], false),
-            (4_999, &[rejected], false),
-            (5_000, &[rejected], true),
-            (6_000, &[rejected, 0], false),
-            (7_000, &[rejected], false),
-            (11_000, &[], false),
-            (12_000, &[rejected], false),
-            (17_000, &[rejected], true),
+        for (millis, codes, fetched, is_reported) in [
+            (0, &[rejected, rejected][..], 2, false),
+            (4_999, &[rejected], 1, false),
+            (5_000, &[rejected], 1, true),
+            (6_000, &[rejected, 0], 2, false),
+            (7_000, &[rejected], 1, false),
+            (11_000, &[], 1, false),
+            (12_000, &[rejected], 1, false),
+            (17_000, &[rejected], 1, true),
+            (18_000, &[rejected], 2, false),
         ] {
-            let error = rejections.record(&response(codes), MonoTime::from_millis(millis));
+            let error = rejections.record(&response(codes), fetched, MonoTime::from_millis(millis));
             assert_eq!(error.is_some(), is_reported, "at {millis} ms");
         }
     }

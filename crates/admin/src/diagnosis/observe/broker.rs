@@ -60,6 +60,8 @@ pub(super) async fn observe(
             }
             Err(error) => broker.fetch_errors_gap = Some(Gap::unknown(error)),
         }
+    } else {
+        broker.fetch_errors_gap = Some(Gap::unknown("Kafka brokers do not report failed fetches"));
     }
 
     // Last, because a hung disk may block it.

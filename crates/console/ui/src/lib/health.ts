@@ -9,6 +9,7 @@ const AFFECTED_MAX = 8;
 const PARTITION_PROBLEMS = [
   "offline_partitions",
   "unreachable_leaders",
+  "stalled_partitions",
   "under_min_isr",
   "under_replicated",
   "stuck_reassignments",
