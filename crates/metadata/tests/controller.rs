@@ -68,6 +68,30 @@ fn elections_without_elr_match_golden_file() {
 }
 
 #[test]
+fn managed_schemas_topic_elects_only_a_log_that_is_known_to_be_complete() {
+    // Broker 2 leaves the ISR, and then the leader restarts with this log.
+    for (is_managed, last_leader_log, expected) in [
+        (true, "epochs=0:9", Some(1)),
+        (true, "incomplete", None),
+        (true, "epochs=0:7 uncertain", None),
+        (false, "incomplete", Some(2)),
+    ] {
+        let script = format!(
+            "activate 1\nregister 1\nregister 2\nheartbeat 1\nheartbeat 2\n\
+             create _schemas assign=1,2 set:cleanup.policy=compact set:ottla.schema.registry.managed={is_managed}\n\
+             heartbeat 2 fence\nat 20000\nregister 1 as=2\nregister 2 as=2\n\
+             log _schemas-0 by=1 {last_leader_log}\nheartbeat 1\nlog _schemas-0 by=2 epochs=0:5\nheartbeat 2"
+        );
+
+        let mut runner = ScriptRunner::new(&BTreeMap::new());
+        script.lines().for_each(|line| runner.run_line(line));
+
+        let state = runner.committed.topic("_schemas").unwrap().partitions.values().next().unwrap();
+        assert_eq!(state.leader, expected.map(NodeId), "{is_managed}, {last_leader_log}");
+    }
+}
+
+#[test]
 fn offline_partitions_stay_electable_when_elrs_are_cleared_or_toggled() {
     const OUTAGE: &str = "heartbeat 1 fence\nheartbeat 2 fence";
     const RESTART: &str = "at 60000\nregister 2 as=2";

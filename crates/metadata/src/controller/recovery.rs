@@ -245,12 +245,21 @@ impl ControllerOperation<'_> {
             return Some(RecoveryCandidate { recovery: LeaderRecovery::Recovered, ..candidate });
         }
 
+        let all_ready = state.replicas.iter().all(|it| self.is_replica_ready(key, state, *it));
+
+        // The ids of lost schemas would be assigned again, so only the operator may accept a loss.
+        if self.is_managed_schemas_topic(&topic.name) {
+            if !all_ready {
+                return None;
+            }
+            let (committed, _) = self.unreadable_ends(key, state);
+            return self.longest_complete_log(key, state, committed);
+        }
+
         let lost_power = last_leader_log.is_some_and(|it| it.condition == LogCondition::Uncertain);
         let power_loss_wait_over =
             lost_power && waited >= self.config.session_timeout * POWER_LOSS_WAIT_SESSIONS;
-        let may_elect = power_loss_wait_over
-            || state.replicas.iter().all(|node| self.is_replica_ready(key, state, *node))
-            || (allows_unclean && live_wait_over);
+        let may_elect = power_loss_wait_over || all_ready || (allows_unclean && live_wait_over);
         if !may_elect {
             return None;
         }
@@ -296,20 +305,25 @@ impl ControllerOperation<'_> {
         state: &PartitionState,
         accepts_loss: bool,
     ) -> Option<RecoveryCandidate> {
-        let unreadable_ends = state
+        let (known_committed, possibly_committed) = self.unreadable_ends(key, state);
+
+        self.longest_complete_log(key, state, known_committed).or_else(|| {
+            self.longest_log(key, state, |log| accepts_loss || possibly_committed <= log.end)
+        })
+    }
+
+    /// The offsets up to which the logs that cannot be opened certainly, and possibly, had committed records.
+    fn unreadable_ends(&self, key: PartitionKey, state: &PartitionState) -> (Offset, Offset) {
+        let ends = state
             .replicas
             .iter()
             .filter_map(|node| self.recoveries.reported_log(&self.image, key, state, *node))
             .filter(|log| log.directory == DirectoryId::LOST)
             .map(|log| log.end);
-        // An end of `i64::MAX` means that it is unknown.
-        let known_ends = unreadable_ends.clone().filter(|end| end.to_wire() < i64::MAX);
-        let known_committed = known_ends.max().unwrap_or_default();
-        let possibly_committed = unreadable_ends.max().unwrap_or_default();
 
-        self.longest_complete_log(key, state, known_committed).or_else(|| {
-            self.longest_log(key, state, |log| accepts_loss || possibly_committed <= log.end)
-        })
+        // An end of `i64::MAX` means that it is unknown.
+        let known = ends.clone().filter(|end| end.to_wire() < i64::MAX);
+        (known.max().unwrap_or_default(), ends.max().unwrap_or_default())
     }
 
     fn intact_dropped_elr_member(

@@ -13,6 +13,13 @@ use crate::image::{ConfigKind, ConfigResource};
 
 const SCHEMAS_TOPIC: &str = "_schemas";
 const MANAGED: &str = "ottla.schema.registry.managed";
+/// The registry's own records have no schema ids.
+const VALIDATION_SWITCHES: [&str; 4] = [
+    "confluent.key.schema.validation",
+    "confluent.value.schema.validation",
+    "redpanda.key.schema.id.validation",
+    "redpanda.value.schema.id.validation",
+];
 
 impl ControllerOperation<'_> {
     pub(super) fn is_managed_schemas_topic(&self, topic: &str) -> bool {
@@ -67,6 +74,8 @@ impl ControllerOperation<'_> {
             "cleanup.policy=compact".to_owned()
         } else if is_true(configs, "unclean.leader.election.enable") {
             "unclean.leader.election.enable=false".to_owned()
+        } else if let Some(name) = VALIDATION_SWITCHES.iter().find(|it| is_true(configs, it)) {
+            format!("{name}=false")
         } else {
             let partitions = self.image.topic(SCHEMAS_TOPIC).map_or(1, |it| it.partitions.len());
             return check_schemas_partitions(configs, partitions);

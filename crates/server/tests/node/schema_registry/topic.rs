@@ -39,6 +39,7 @@ fn managed_topic_rejects_whatever_could_lose_a_schema() -> Result<()> {
         ("topic alter _schemas --partitions 2", "hand-back"),
         ("topic alter _schemas --config cleanup.policy=compact,delete", "cleanup.policy=compact"),
         ("topic alter _schemas --config unclean.leader.election.enable=true", "enable=false"),
+        ("topic alter _schemas --config confluent.key.schema.validation=true", "validation=false"),
         ("topic trim _schemas --before end --yes", "POLICY_VIOLATION"),
         (
             "topic create t -c cleanup.policy=compact -c ottla.schema.registry.managed=true",
