@@ -10,6 +10,7 @@ use bytes::Bytes;
 use ottla_config::SchemaValidationConfig;
 use ottla_metrics::{Definition, label, table};
 use ottla_partitions::Rejection;
+use ottla_record::DecompressLimits;
 use ottla_registry::State;
 use ottla_types::{ErrorCode, MonoTime};
 use tokio::sync::Semaphore;
@@ -20,6 +21,10 @@ use crate::topic::Snapshot;
 
 /// Below the default timeouts of producers, so that they get the error and retry.
 const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Keeps the work on a thread that serves records proportional to the size of the request.
+const INLINE_LIMITS: DecompressLimits =
+    DecompressLimits { output_max: 4 << 20, ratio_free: 0, ratio_max: 16 };
 
 /// Validates the batches of one topic.
 pub struct TopicValidator {
@@ -44,13 +49,16 @@ impl TopicValidator {
         Self { context, rules: Rules::new(topic, config) }
     }
 
-    /// Validates a batch on this thread if that needs only known ids. Returns `None` if it needs [`Self::validate`].
-    /// A topic that only counts accepts every batch at once.
+    /// Validates a batch on this thread if that needs only known ids and little decompression. Returns `None` if it needs
+    /// [`Self::validate`]. A topic that only counts accepts every batch at once.
     pub fn try_validate(self: &Arc<Self>, batch: &Bytes) -> Option<Result<(), Rejection>> {
         if !self.rules.needs_schemas() {
             let snapshot = self.context.topic.snapshot();
-            match self.check(batch, &snapshot.state, Freshness::MaybeStale, None) {
-                Verdict::UnknownId => {}
+            let check = self.batch_check(&snapshot.state, Freshness::MaybeStale, INLINE_LIMITS);
+
+            match check.run(batch, &|| false) {
+                // The batch may only exceed these limits.
+                Verdict::UnknownId | Verdict::Malformed(_) => {}
                 verdict => return Some(self.conclude(verdict)),
             }
         }
@@ -87,12 +95,9 @@ impl TopicValidator {
         let topic = &self.context.topic;
 
         let checked = async {
-            // Otherwise `try_validate` has just found an unknown id.
-            if self.rules.needs_schemas() {
-                match self.check_on_worker(&job, topic.snapshot(), Freshness::MaybeStale).await {
-                    Verdict::UnknownId => {}
-                    verdict => return verdict,
-                }
+            match self.check_on_worker(&job, topic.snapshot(), Freshness::MaybeStale).await {
+                Verdict::UnknownId => {}
+                verdict => return verdict,
             }
 
             match topic.catch_up().await {
@@ -115,24 +120,24 @@ impl TopicValidator {
 
         let validator = self.clone();
         let batch = job.batch.clone();
-        let deadline = Some(job.deadline);
-        let work = move || validator.check(&batch, &snapshot.state, freshness, deadline);
+        let deadline = job.deadline;
+        let work = move || {
+            let check =
+                validator.batch_check(&snapshot.state, freshness, DecompressLimits::default());
+            check.run(&batch, &|| validator.context.node.clock.now() > deadline)
+        };
 
         let verdict = self.context.validators.run(work).await;
         verdict.unwrap_or_else(|| Verdict::Unchecked("validation was aborted".to_owned()))
     }
 
-    fn check(
-        &self,
-        batch: &Bytes,
-        state: &State,
+    fn batch_check<'a>(
+        &'a self,
+        state: &'a State,
         freshness: Freshness,
-        deadline: Option<MonoTime>,
-    ) -> Verdict {
-        let clock = self.context.node.clock;
-        let check = BatchCheck { rules: &self.rules, state, cache: &self.context.cache, freshness };
-
-        check.run(batch, &|| deadline.is_some_and(|deadline| clock.now() > deadline))
+        limits: DecompressLimits,
+    ) -> BatchCheck<'a> {
+        BatchCheck { rules: &self.rules, state, cache: &self.context.cache, freshness, limits }
     }
 
     /// Counts a failure, and returns it unless the topic only counts.

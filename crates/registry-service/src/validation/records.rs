@@ -100,11 +100,12 @@ pub(super) struct BatchCheck<'a> {
     pub(super) state: &'a State,
     pub(super) cache: &'a SchemaCache,
     pub(super) freshness: Freshness,
+    pub(super) limits: DecompressLimits,
 }
 
 impl BatchCheck<'_> {
     pub(super) fn run(&self, batch: &Bytes, has_timed_out: &dyn Fn() -> bool) -> Verdict {
-        let verdict = match read_records(batch) {
+        let verdict = match read_records(batch, &self.limits) {
             Ok(records) => self.check_records(records, has_timed_out),
             Err(error) => malformed(&error),
         };
@@ -153,12 +154,12 @@ impl BatchCheck<'_> {
 }
 
 /// The records of the first batch. The log rejects a request with several.
-fn read_records(bytes: &Bytes) -> Result<Records, BatchError> {
+fn read_records(bytes: &Bytes, limits: &DecompressLimits) -> Result<Records, BatchError> {
     let batch = match Batches::new(bytes.clone()).next() {
         Some(batch) => batch?,
         None => ottla_record::Batch::parse(bytes.clone())?,
     };
-    Ok(batch.records(&DecompressLimits::default())?.with_max_headers(HEADERS_MAX))
+    Ok(batch.records(limits)?.with_max_headers(HEADERS_MAX))
 }
 
 fn malformed(error: &BatchError) -> Verdict {
@@ -247,9 +248,7 @@ impl<'a> FieldCheck<'a> {
         let stored =
             state.find_in_subject(&self.rule.topic_subject, key).or_else(|| state.find(key));
         let Some(stored) = stored else {
-            let reason =
-                format!("the {} has {}, which is not registered", self.rule.name, describe(key));
-            return Err(FieldError::Unregistered(reason));
+            return Err(self.unregistered(key));
         };
 
         let schema = cache.compile(state, stored).map_err(|error| {
@@ -282,15 +281,28 @@ impl<'a> FieldCheck<'a> {
 
     fn require_in_subject(&mut self, key: SchemaKey, subject: &str) -> Result<(), FieldError> {
         if self.batch.state.find_in_subject(subject, key).is_none() {
-            return Err(FieldError::Unregistered(format!(
-                "the {} has {}, which is not registered under subject {subject:.300}",
-                self.rule.name,
-                describe(key)
-            )));
+            return Err(self.unregistered(key));
         }
 
         self.registered = Some(key);
         Ok(())
+    }
+
+    /// The producer may not be allowed to read the schema, so this does not reveal its record name.
+    fn unregistered(&self, key: SchemaKey) -> FieldError {
+        let subject = match self.rule.strategy {
+            SubjectNameStrategy::TopicName => &self.rule.topic_subject,
+            SubjectNameStrategy::TopicRecordName => {
+                &format!("{}-RECORD_NAME", self.batch.rules.topic)
+            }
+            _ => "RECORD_NAME",
+        };
+
+        FieldError::Unregistered(format!(
+            "the {} has {}, which is not registered under subject {subject}",
+            self.rule.name,
+            describe(key)
+        ))
     }
 
     /// `predicate` completes the sentence "the value ...".

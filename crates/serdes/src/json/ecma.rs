@@ -16,9 +16,9 @@ const CLASS_RANGES_MAX: usize = 1000;
 
 const DIGITS: &str = "0-9";
 const WORD: &str = "0-9A-Za-z_";
-const SPACE: &str =
+pub(super) const SPACE: &str =
     "\t-\r \u{a0}\u{1680}\u{2000}-\u{200a}\u{2028}\u{2029}\u{202f}\u{205f}\u{3000}\u{feff}";
-const DOT: &str = "[^\n\r\u{2028}\u{2029}]";
+pub(super) const DOT: &str = "[^\n\r\u{2028}\u{2029}]";
 
 const UNKNOWN_ESCAPE: TranslateError =
     TranslateError::Unsupported("it has a backreference, a lone surrogate or an unknown escape");

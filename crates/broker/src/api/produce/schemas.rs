@@ -1,7 +1,7 @@
 //! Schema validation of produced batches, before they reach their partitions.
 //!
-//! A batch with known ids is checked on the request's thread. Any other waits for the registry's threads, and so do the
-//! connection's later Produce requests, to keep their order.
+//! A batch with known ids is checked on the request's thread, unless it is highly compressed. Any other waits for the
+//! registry's threads, and so do the connection's later Produce requests, to keep their order.
 
 use std::sync::Arc;
 

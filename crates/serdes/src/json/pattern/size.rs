@@ -2,11 +2,15 @@
 //!
 //! The estimate also becomes the pattern's size limit, so it must not be too low.
 
+use crate::json::ecma::{DOT, SPACE};
+
 /// A few states.
 const ATOM_BYTES: usize = 96;
 /// Ranges beyond ASCII are split into many sequences of UTF-8 bytes.
 const WIDE_ATOM_BYTES: usize = 2 << 10;
 const PROPERTY_BYTES: usize = 96 << 10;
+/// Measured sizes, with a margin, of the common sets for which the general estimate is five times too high.
+const KNOWN_SETS: [(&str, usize); 2] = [(DOT, 1600), (SPACE, 1400)];
 
 /// `regex` is a translated pattern, in which all literal punctuation is escaped.
 pub(super) fn automaton_bytes(regex: &str) -> usize {
@@ -15,7 +19,18 @@ pub(super) fn automaton_bytes(regex: &str) -> usize {
     let mut total = 0_usize;
     let mut last_atom = 0_usize;
 
-    while let Some(character) = characters.next() {
+    loop {
+        let known = KNOWN_SETS
+            .iter()
+            .find_map(|(set, bytes)| Some((characters.as_str().strip_prefix(set)?, *bytes)));
+        if let Some((rest, bytes)) = known {
+            characters = rest.chars();
+            last_atom = bytes;
+            total = total.saturating_add(bytes);
+            continue;
+        }
+
+        let Some(character) = characters.next() else { return total };
         last_atom = match character {
             '(' | '[' => {
                 outer_totals.push(std::mem::take(&mut total));
@@ -29,8 +44,6 @@ pub(super) fn automaton_bytes(regex: &str) -> usize {
         };
         total = total.saturating_add(last_atom);
     }
-
-    total
 }
 
 /// Reads the rest of `{min,max}` or `{min,}`.

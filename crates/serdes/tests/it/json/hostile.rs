@@ -204,6 +204,7 @@ fn patterns_fit_in_the_room_that_is_counted_for_them() {
     }
 
     assert!(parse("{'pattern':'^[a-z]+-[0-9]{4}$'}").memory_bytes() < 100 << 10);
+    assert!(parse(r"{'pattern':'^\\S.{0,250}$'}").memory_bytes() < 3 << 19);
     assert!(parse("{'pattern':'.{3000}'}").memory_bytes() > 4 << 20);
 }
 

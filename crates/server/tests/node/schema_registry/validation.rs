@@ -56,6 +56,11 @@ fn id_must_be_registered_under_the_topics_subject() -> Result<()> {
         check(&mut producer, "t", batch(compression, &[&own, &other])?, "under subject t-value")?;
     }
 
+    // Too highly compressed for the request's thread.
+    let zeros = framed(1, &vec![0; 1 << 20]);
+    check(&mut producer, "t", batch(Compression::Zstd, &[&zeros])?, "")?;
+    check(&mut producer, "t", batch(Compression::Zstd, &[&zeros, &other])?, "t-value")?;
+
     let result = producer.produce("t", batch(Compression::Lz4, &[&own, b"{}", &own, b""])?)?;
     ensure!(result.record_errors.iter().map(|it| it.batch_index).eq([1, 3]), "{result:?}");
 
@@ -104,7 +109,7 @@ fn payloads_of_all_types_are_checked_under_their_record_names() -> Result<()> {
         (avro, b"\x04x", "does not match schema id 1"),
         (proto, b"\x02\x02\x0a\x01x", ""),
         (proto, b"\x02\x02\x0a\x01\xff", "does not match schema id 2"),
-        (proto, b"\x00", "under subject t-p.A"),
+        (proto, b"\x00", "under subject t-RECORD_NAME"),
         (json, b"{\"n\":1}", ""),
         (json, b"{}", "does not match schema id 3"),
         (4, b"", "not registered"),
