@@ -26,7 +26,9 @@ pub use self::line_diff::{DiffLine, Hunk, LineChange};
 pub use self::ownership::{
     RegistryStatus, SCHEMAS_TOPIC, check_cluster, check_takeover, fetch_status, set_managed,
 };
-pub use self::registration::{CompatibilityReport, Registration, check_compatibility, register};
+pub use self::registration::{
+    CompatibilityReport, ImportTarget, Registration, check_compatibility, register,
+};
 pub use self::scope::{
     ConfigReport, ModeReport, Scope, describe_config, describe_mode, set_compatibility, set_mode,
 };

@@ -7,9 +7,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::Definition;
-use super::requests::{fetch_live_versions, look_up, parse, subject_path, suggest_subject};
+use super::requests::{
+    error_code, fetch_live_versions, look_up, parse, subject_path, suggest_subject,
+};
 use super::scope::fetch_level_if_permitted;
 use crate::{Exit, Failure};
+
+const OPERATION_NOT_PERMITTED: u32 = 42205;
 
 /// A registered schema.
 #[derive(Debug, Serialize)]
@@ -43,6 +47,15 @@ pub struct CompatibilityReport {
     pub warnings: Vec<String>,
 }
 
+/// The id and version that a schema gets in IMPORT mode.
+#[derive(Clone, Copy, Debug)]
+pub struct ImportTarget {
+    /// The schema id.
+    pub id: i32,
+    /// By default, the subject's next version.
+    pub version: Option<i32>,
+}
+
 /// Older registries return no version.
 #[derive(Deserialize)]
 struct RegisterResponse {
@@ -65,13 +78,20 @@ pub async fn register(
     subject: &str,
     definition: &Definition,
     normalize: bool,
+    target: Option<ImportTarget>,
 ) -> Result<Registration, Failure> {
     let versions_before = fetch_live_versions(registry, subject).await?;
 
     let query = normalize_query(normalize);
     let path = format!("{}/versions?{query}", subject_path(subject));
-    let body = Value::Object(definition.to_request());
-    let response = registry.request("POST", &path, Some(&body)).await.map_err(explain_rejection)?;
+    let mut body = definition.to_request();
+    if let Some(ImportTarget { id, version }) = target {
+        body.insert("id".to_owned(), id.into());
+        body.extend(version.map(|it| ("version".to_owned(), it.into())));
+    }
+
+    let response = registry.request("POST", &path, Some(&body.into())).await;
+    let response = response.map_err(|error| explain_rejection(error, target.is_some()))?;
 
     let RegisterResponse { id, version } = parse(response.body)?;
     let version = match version {
@@ -94,8 +114,15 @@ fn normalize_query(normalize: bool) -> &'static str {
     if normalize { "normalize=true" } else { "" }
 }
 
-fn explain_rejection(error: RegistryError) -> Failure {
+fn explain_rejection(error: RegistryError, has_id: bool) -> Failure {
+    let is_not_permitted = error_code(&error) == Some(OPERATION_NOT_PERMITTED);
     let failure = Failure::from(error);
+
+    if has_id && is_not_permitted {
+        return failure.with_hint(
+            "--id needs an id that names no other schema, and `ottla schema mode SUBJECT --set IMPORT`.",
+        );
+    }
     if failure.exit != Exit::Conflict {
         return failure;
     }
@@ -156,7 +183,10 @@ async fn find_registered(
     definition: &Definition,
     normalize: bool,
 ) -> Result<Option<i32>, RegistryError> {
-    match look_up(registry, subject, definition, normalize_query(normalize)).await {
+    // Another spelling would be registered as a new version. Other registries find none, and ignore the parameter.
+    let query = format!("exact=true&{}", normalize_query(normalize));
+
+    match look_up(registry, subject, definition, &query).await {
         Ok(found) => Ok(Some(found.version)),
         // The check that follows explains an invalid schema or a missing permission.
         Err(error) if matches!(error.status(), Some(403 | 404 | 422)) => Ok(None),

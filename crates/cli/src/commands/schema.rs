@@ -68,7 +68,7 @@ enum SchemaCommand {
     ///
     /// For example: `ottla schema register orders-value order.proto --reference money.proto=money:1`. Exits with 7 if
     /// the schema is incompatible.
-    Register(SchemaFileArgs),
+    Register(changes::RegisterArgs),
     /// Check whether a subject would accept a schema, without registering it
     ///
     /// Compares with the latest version, or at a transitive level with all; a schema that the subject has already

@@ -52,7 +52,9 @@ impl<'a> Call<'a> {
         }
 
         let key = schema.lookup_key();
-        if let Some(found) = self.parse_each(&candidates).find(|it| is_respelling(&draft, &key, it))
+        if !self.query.exact
+            && let Some(found) =
+                self.parse_each(&candidates).find(|it| is_respelling(&draft, &key, it))
         {
             return self.version_outcome(subject, found.version);
         }

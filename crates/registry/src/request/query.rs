@@ -26,6 +26,8 @@ pub(crate) struct Query {
     pub(crate) deleted: bool,
     pub(crate) deleted_as_negative: bool,
     pub(crate) deleted_only: bool,
+    /// Ottla's own: a lookup finds only what a registration would, and no other spelling.
+    pub(crate) exact: bool,
     pub(crate) fetch_max_id: bool,
     pub(crate) force: bool,
     pub(crate) latest_only: bool,
@@ -89,6 +91,7 @@ impl Query {
             "deleted" => self.deleted = is_true,
             "deletedAsNegative" => self.deleted_as_negative = is_true,
             "deletedOnly" => self.deleted_only = is_true,
+            "exact" => self.exact = is_true,
             "fetchMaxId" => self.fetch_max_id = is_true,
             "force" => self.force = is_true,
             "latestOnly" => self.latest_only = is_true,

@@ -111,24 +111,18 @@ fn find_reused_ids(source: &Snapshot, target: &Snapshot) -> Vec<String> {
     conflicts.collect()
 }
 
+/// An interrupted import leaves such an id too if a schema references a higher one, but that cannot be distinguished.
 fn find_deleted_ids(
     ordered: &[(&VersionKey, &Entry)],
     target: &Snapshot,
     highest_ids: &HighestIds,
 ) -> Vec<String> {
     let mut known = BTreeSet::from_iter(target.by_id().into_keys());
-    // A referenced version may precede a lower id, so an interrupted import leaves gaps that were never used.
-    let mut highest_imported = BTreeMap::new();
     let mut found = Vec::new();
 
     for &(key, Entry { id, .. }) in ordered {
-        let imported = highest_imported.entry(&id.context).or_insert(0);
-        if target.versions.get(key).is_some_and(|it| it.id == *id) {
-            *imported = id.id.max(*imported);
-        }
-
         let is_used = highest_ids.get(&id.context).is_some_and(|highest| id.id <= *highest);
-        if is_used && id.id > *imported && known.insert(id) {
+        if is_used && known.insert(id) {
             found.push(format!(
                 "{key}: {id} is hard-deleted or reserved in this registry, so records may have it for another schema"
             ));
@@ -161,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn deleted_ids_are_told_from_the_gaps_of_an_interrupted_import() {
+    fn every_used_id_without_a_schema_is_a_conflict() {
         for (source, target, highest, expected) in [
             ("a 1 1 x, a 2 2 y", "", 0, 0),
             ("a 1 1 x, b 1 1 x, a 2 2 y", "", 1, 1),
@@ -169,8 +163,8 @@ mod tests {
             ("a 1 1 x", "b 1 1 x deleted", 5, 0),
             (":.c:a 1 1 x", "", 5, 0),
             ("a 1 1 x r=b:1, b 1 2 y", "", 2, 2),
-            ("a 1 1 x r=b:1, b 1 2 y", "b 1 2 y", 2, 0),
-            ("a 1 1 x r=b:1, b 1 2 y, c 1 3 z", "b 1 2 y", 3, 1),
+            ("a 1 1 x r=b:1, b 1 2 y", "b 1 2 y", 2, 1),
+            ("a 1 1 x r=b:1, b 1 2 y, c 1 3 z", "b 1 2 y", 3, 2),
         ] {
             let highest = HighestIds::from([(String::new(), highest)]);
             let plan = plan_versions(&Snapshot::parse(source), &Snapshot::parse(target), &highest);

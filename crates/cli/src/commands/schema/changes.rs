@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use ottla_admin::schemas::{
-    self, CompatibilityReport, Definition, Deletion, Reference, Registration, check_compatibility,
-    detect_schema_type, read_schema_text,
+    self, CompatibilityReport, Definition, Deletion, ImportTarget, Reference, Registration,
+    check_compatibility, detect_schema_type, read_schema_text,
 };
 use ottla_admin::{Exit, Failure};
 use ottla_transcoder::RegistryClient;
@@ -35,6 +35,18 @@ pub(super) struct SchemaFileArgs {
 }
 
 #[derive(Debug, Args)]
+pub(super) struct RegisterArgs {
+    #[command(flatten)]
+    schema: SchemaFileArgs,
+    /// Give the schema this id, as when restoring a lost one; the subject must be in IMPORT mode
+    #[arg(long, value_parser = clap::value_parser!(i32).range(1..))]
+    id: Option<i32>,
+    /// With --id, the version instead of the subject's next one
+    #[arg(long = "version", value_name = "VERSION", requires = "id", value_parser = clap::value_parser!(i32).range(1..))]
+    schema_version: Option<i32>,
+}
+
+#[derive(Debug, Args)]
 pub(super) struct DeleteArgs {
     /// Subject, such as orders-value
     #[arg(value_parser = parse_subject)]
@@ -58,12 +70,14 @@ pub(super) struct SchemaFile {
 
 pub(super) async fn register(
     registry: &RegistryClient,
-    args: SchemaFileArgs,
+    args: RegisterArgs,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
-    let definition = args.read_definition()?;
+    let RegisterArgs { schema, id, schema_version } = args;
+    let definition = schema.read_definition()?;
+    let target = id.map(|id| ImportTarget { id, version: schema_version });
     let registration =
-        schemas::register(registry, &args.subject, &definition, args.normalize).await?;
+        schemas::register(registry, &schema.subject, &definition, schema.normalize, target).await?;
 
     registration.warnings.iter().for_each(|warning| terminal.warn(warning));
     terminal.print(&registration)?;
