@@ -252,6 +252,10 @@ impl ControllerOperation<'_> {
             if !all_ready {
                 return None;
             }
+            if self.count_doubtful_logs(key, state) < self.min_isr(key.0) {
+                return self.longest_log_covering_unreadable(key, state, false);
+            }
+
             let (committed, _) = self.unreadable_ends(key, state);
             return self.longest_complete_log(key, state, committed);
         }
@@ -267,6 +271,18 @@ impl ControllerOperation<'_> {
         // After a power loss, not even a replica that is down is waited for.
         let accepts_loss = allows_unclean || lost_power;
         self.longest_log_covering_unreadable(key, state, accepts_loss)
+    }
+
+    /// The number of replicas that may have lost records. If that is below the min ISR, another replica still has each
+    /// record that was acknowledged with `acks=all`.
+    fn count_doubtful_logs(&self, key: PartitionKey, state: &PartitionState) -> usize {
+        let is_intact = |node: NodeId| {
+            // An empty log may have been created in place of a deleted one.
+            let log = self.recoveries.reported_log(&self.image, key, state, node);
+            log.is_some_and(|it| it.condition == LogCondition::Intact && !it.epochs.is_empty())
+                && !self.hints.is_restored(key, node)
+        };
+        state.replicas.iter().filter(|node| !is_intact(**node)).count()
     }
 
     /// Whether the replica has reported its log, and its broker is active.

@@ -13,6 +13,7 @@ use crate::image::{ConfigKind, ConfigResource};
 
 const SCHEMAS_TOPIC: &str = "_schemas";
 const MANAGED: &str = "ottla.schema.registry.managed";
+const RESTORING: &str = "ottla.schema.registry.restoring";
 /// The registry's own records have no schema ids.
 const VALIDATION_SWITCHES: [&str; 4] = [
     "confluent.key.schema.validation",
@@ -70,6 +71,10 @@ impl ControllerOperation<'_> {
         let policy = configs.get("cleanup.policy").map(|text| text.trim());
         let requirement = if resource.name != SCHEMAS_TOPIC {
             format!("the topic {SCHEMAS_TOPIC}")
+        } else if is_true(configs, RESTORING) {
+            format!(
+                "a complete topic, but `ottla tier restore` has not finished ({RESTORING}); repeat that command"
+            )
         } else if policy != Some("compact") {
             "cleanup.policy=compact".to_owned()
         } else if is_true(configs, "unclean.leader.election.enable") {
