@@ -31,6 +31,8 @@ impl RegistryConfig {
     pub const LISTENER: &str = "ottla.schema.registry.listener";
     /// The topic config that makes `_schemas` writable for this cluster's registry, and for no other producer.
     pub const MANAGED: &str = "ottla.schema.registry.managed";
+    /// The topic config that marks an unfinished restore of `_schemas`.
+    pub const RESTORING: &str = "ottla.schema.registry.restoring";
 
     /// Reads validated settings; `config` must have been parsed from `texts`. Returns `None` unless the node is a broker
     /// with a registry listener.

@@ -161,6 +161,22 @@ impl BoundListener {
         })
     }
 
+    /// Registers the sockets with the current tokio runtime, so that accepting no longer depends on the one in which
+    /// they were bound.
+    ///
+    /// # Errors
+    /// Fails if a socket cannot be registered.
+    pub fn move_to_current_runtime(self) -> io::Result<Self> {
+        let register = |socket: TcpListener| TcpListener::from_std(socket.into_std()?);
+
+        Ok(Self {
+            socket: register(self.socket)?,
+            secondary: self.secondary.map(register).transpose()?,
+            runtime: tokio::runtime::Handle::current(),
+            ..self
+        })
+    }
+
     /// Accepts a connection of either address family. An IPv4 client is always reported with an IPv4 address, whichever
     /// socket accepts it.
     ///

@@ -11,11 +11,13 @@ use serde_json::json;
 
 use crate::Caller;
 use crate::context::Context;
-use crate::service::is_managed;
+use crate::service::{is_managed, is_restoring};
 use crate::topic::{AppendError, Appended, Snapshot};
 
 /// Below the timeouts of Confluent's clients, so that they get the reason.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
+/// Below the timeout of `ottla doctor`, which would otherwise take the registry for unreachable.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a request may wait for a thread and run on it.
 const WORKER_TIMEOUT: Duration = Duration::from_secs(15);
 /// The longest pause after losing a race with another broker.
@@ -80,15 +82,21 @@ impl Api {
         }
 
         let topic = &self.context.topic;
-        let problem = topic.catch_up().await.err();
+        let problem = match tokio::time::timeout(STATUS_TIMEOUT, topic.catch_up()).await {
+            Ok(caught_up) => caught_up.err(),
+            Err(_) => Some(format!("timed out reading {TOPIC} to its end")),
+        };
         let snapshot = topic.snapshot();
         // The registry will create a missing topic itself.
-        let is_managed = snapshot.topic.is_none() || is_managed(&self.context.node.image.load());
+        let image = self.context.node.image.load_full();
+        let is_managed = snapshot.topic.is_none() || is_managed(&image);
+        let is_restoring = is_restoring(&image);
 
         let describe = move || {
             let stats = snapshot.state.stats();
             json!({
                 "managed": is_managed,
+                "restoring": is_restoring,
                 "current": problem.is_none(),
                 "offset": snapshot.end.0,
                 "subjects": stats.subjects,
@@ -226,7 +234,7 @@ fn tolerates_stale_state(request: &Request) -> bool {
 fn read_only_error() -> ApiError {
     let message = format!(
         "this registry is read-only, because it does not manage {TOPIC}: stop any other registry that uses the \
-         topic, and run `ottla schema take-over`"
+         topic, and run `ottla schema take-over`; or finish an interrupted `ottla tier restore`"
     );
     ApiError::new(code::NOT_PERMITTED_IN_MODE, message)
 }

@@ -17,6 +17,7 @@ use ottla_net::{BindError, BoundListener, ListenerOptions, TlsPeer, TlsStream};
 use ottla_types::HostPort;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::runtime::Handle;
 
 use self::connections::{Activity, Connections};
 use self::exchange::{Client, Server};
@@ -60,6 +61,12 @@ impl RegistryListener {
             }
             Err(other) => Err(io::Error::other(other)),
         }
+    }
+
+    /// Lets `runtime` accept the connections, even while a hung disk blocks the broker's threads.
+    pub(crate) fn move_to(self, runtime: &Handle) -> io::Result<Self> {
+        let _entered = runtime.enter();
+        Ok(Self { socket: self.socket.move_to_current_runtime()?, ..self })
     }
 
     /// The Kafka listener whose security applies.

@@ -58,9 +58,10 @@ impl SchemaRegistry {
     /// Serves the API on `listener`, once `security` is ready.
     ///
     /// # Errors
-    /// A thread cannot be spawned.
+    /// A thread cannot be spawned, or the socket cannot be registered.
     pub fn serve(&self, listener: RegistryListener, security: Arc<dyn Security>) -> io::Result<()> {
         let context = self.start()?;
+        let listener = listener.move_to(&context.runtime)?;
         self.url.get_or_init(|| listener.url(&self.node.config.load()));
 
         let serving = http::serve(context.clone(), listener, security);
@@ -163,4 +164,10 @@ impl Drop for SchemaRegistry {
 pub(crate) fn is_managed(image: &ClusterImage) -> bool {
     let overrides = image.config(&ottla_metadata::ConfigResource::topic(crate::TOPIC));
     overrides.is_some_and(|it| RegistryConfig::is_managed(it))
+}
+
+/// Whether `ottla tier restore` has yet to write records to `_schemas`.
+pub(crate) fn is_restoring(image: &ClusterImage) -> bool {
+    let overrides = image.config(&ottla_metadata::ConfigResource::topic(crate::TOPIC));
+    overrides.is_some_and(|it| it.contains_key(RegistryConfig::RESTORING))
 }

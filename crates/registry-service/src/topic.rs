@@ -5,6 +5,7 @@
 
 mod append;
 mod creation;
+mod load_timer;
 mod log_end;
 mod repair;
 mod replay;

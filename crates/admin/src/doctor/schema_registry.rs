@@ -119,10 +119,17 @@ fn report_status(status: &RegistryStatus, report: &mut Report) {
         let advice =
             format!("Check that {SCHEMAS_TOPIC} has a leader, and the broker's log for the cause.");
         report.add_with_advice(CHECK, Verdict::Failed, detail, advice);
+    } else if status.restoring {
+        let detail =
+            format!("{url} is read-only, because the restore of {SCHEMAS_TOPIC} is unfinished");
+        let advice = "Unless `ottla tier restore` is still running, repeat it.";
+        report.add_with_advice(CHECK, Verdict::Failed, detail, advice);
     } else if let Some(mode) = status.restrictive_mode() {
         let detail = format!("{url} is in {mode} mode, so clients cannot register schemas");
         let advice = "Unless that is intended, or an import is running, run `ottla schema mode --set READWRITE`.";
         report.add_with_advice(CHECK, Verdict::Warning, detail, advice);
+    } else if status.managed && status.offset == 0 {
+        report.add(CHECK, Verdict::Ok, format!("{url} responds, and has no schemas yet"));
     } else if status.managed {
         let subjects = pluralize(status.subjects, "subject");
         report.add(
@@ -176,7 +183,7 @@ async fn check_validation(
                 abbreviate_list(&topics)
             ),
             "No record passes validation. Set ottla.schema.registry.listener, and run `ottla schema register` or \
-             `ottla schema import`.",
+             `ottla schema import`. If the topic was lost, first restore its schemas with their old ids.",
         ),
         Err(failure) => {
             let permission = format!("Describe on topic {SCHEMAS_TOPIC} and {CLUSTER_PERMISSION}");

@@ -29,6 +29,9 @@ pub struct RegistryStatus {
     pub url: String,
     /// Whether Ottla owns the topic. If not, the registry is read-only.
     pub managed: bool,
+    /// Whether `ottla tier restore` has yet to write records to the topic.
+    #[serde(default)]
+    pub restoring: bool,
     /// The global mode; `None` unless the registry is managed and current.
     #[serde(skip_deserializing)]
     pub mode: Option<String>,

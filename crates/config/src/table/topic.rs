@@ -96,6 +96,8 @@ pub(super) const KEYS: &[Key] = &[
              in Kafka (os)."),
     boolean("ottla.schema.registry.managed").default_to("false").internal()
         .doc("Set on _schemas by the schema registry or `ottla schema take-over`: only this cluster's registry writes it."),
+    boolean("ottla.schema.registry.restoring").default_to("false").internal()
+        .doc("Set on _schemas until `ottla tier restore` has written all its records. It prevents a takeover."),
     string("ottla.schema.validation.action").default_to("reject").one_of(&["reject", "count"]).internal()
         .doc("Whether a batch with a record that fails schema validation is rejected, or the record is only counted."),
     string("ottla.schema.validation.level").default_to("id").one_of(&["id", "payload"]).internal()

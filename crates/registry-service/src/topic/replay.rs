@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_codec::Str;
+use ottla_metadata::ConfigResource;
 use ottla_node_context::{BrokerLink, BrokerPhase, send_downgraded};
 use ottla_protocol::FetchRequest;
 use ottla_protocol::fetch_request::{FetchPartition, FetchTopic};
@@ -13,6 +14,7 @@ use ottla_record::{Batch, BatchError, Batches, DecompressLimits, Record};
 use ottla_registry::TOPIC;
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicId};
 
+use super::load_timer::LoadTimer;
 use super::log_end::EARLIEST;
 use super::{Leader, SchemasTopic, Snapshot, describe_error, error_code};
 use crate::context::Context;
@@ -65,11 +67,18 @@ struct Replay<'a> {
     /// The leader epoch of the last batch, with which a leader detects that its log has diverged.
     last_epoch: Option<LeaderEpoch>,
     link: Option<(NodeId, BrokerLink)>,
+    load_timer: LoadTimer,
 }
 
 impl<'a> Replay<'a> {
     fn new(topic: &'a SchemasTopic) -> Self {
-        Self { topic, snapshot: Snapshot::default(), last_epoch: None, link: None }
+        Self {
+            topic,
+            snapshot: Snapshot::default(),
+            last_epoch: None,
+            link: None,
+            load_timer: LoadTimer::default(),
+        }
     }
 
     /// Applies one response, or waits for a change of the leader.
@@ -88,6 +97,10 @@ impl<'a> Replay<'a> {
             topic.wait_for_other_leader(None).await;
             return Ok(());
         };
+
+        if self.last_epoch.is_none() {
+            self.load_timer.start(topic.node.clock.now());
+        }
 
         let data = tokio::select! {
             biased;
@@ -176,8 +189,7 @@ impl<'a> Replay<'a> {
 
         let start = self.snapshot.end;
         let records = data.records.and_then(|it| it.as_bytes().cloned()).unwrap_or_default();
-        // Compaction has overtaken the replay, and may have removed tombstones for entries of this state.
-        if self.snapshot.is_loaded && skips_offsets(records.clone(), start) {
+        if self.may_have_missed_tombstones(&records) {
             return self.restart(leader).await;
         }
         self.apply_batches(records)?;
@@ -191,6 +203,21 @@ impl<'a> Replay<'a> {
             ));
         }
         Ok(())
+    }
+
+    /// Whether compaction has overtaken the replay, and may have removed tombstones for entries of this state.
+    fn may_have_missed_tombstones(&mut self, next_records: &Bytes) -> bool {
+        if self.snapshot.is_loaded {
+            return skips_offsets(next_records.clone(), self.snapshot.end);
+        }
+
+        // While loading, skipped offsets are normal.
+        let node = &self.topic.node;
+        let overrides = node.image.load().config(&ConfigResource::topic(TOPIC)).cloned();
+        let (config, _) = node.layers.load().topic_config(&overrides.unwrap_or_default());
+
+        self.last_epoch.is_some()
+            && self.load_timer.has_expired(node.clock.now(), config.tombstone_retention)
     }
 
     /// Starts over at the log start offset. Meanwhile, the old state still serves the ids that it knows.
@@ -260,6 +287,7 @@ impl<'a> Replay<'a> {
             self.snapshot.is_loaded && self.topic.snapshot().end == self.snapshot.end;
         if !is_unchanged {
             self.snapshot.is_loaded = true;
+            self.load_timer = LoadTimer::default();
             self.topic.publish(self.snapshot.clone());
         }
     }

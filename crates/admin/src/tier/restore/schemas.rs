@@ -1,7 +1,7 @@
 //! Restores `_schemas` from its copy in the bucket, so that no id in the restored records comes to name another schema.
 //!
-//! The topic is created without `ottla.schema.registry.managed`, which keeps the registry read-only until all records
-//! are written.
+//! Until all records are written, the topic has `ottla.schema.registry.restoring` instead of
+//! `ottla.schema.registry.managed`, which keeps the registry read-only.
 
 mod log;
 mod source;
@@ -89,7 +89,10 @@ impl SchemasPlan {
             warn_of_omitted_schemas(&log, existing.as_ref(), topics, reporter);
             return Ok(None);
         };
-        topic.new.configs.retain(|(name, _)| name != RegistryConfig::MANAGED);
+        topic.new.configs.retain(|(name, _)| {
+            ![RegistryConfig::MANAGED, RegistryConfig::RESTORING].contains(&name.as_str())
+        });
+        topic.new.configs.push((RegistryConfig::RESTORING.to_owned(), "true".to_owned()));
 
         let mut plan = Self { log, next: Offset::ZERO, is_managed, has_copy: saved.copy.is_some() };
         if let Some(existing) = existing {
@@ -109,11 +112,7 @@ impl SchemasPlan {
     /// Writes the records to the topic, which must exist, and then lets the registry manage it.
     pub(super) async fn apply(&self, admin: &Admin) -> Result<(), Failure> {
         topic::append(admin, self.log.records_from(self.next)).await?;
-
-        if self.is_managed {
-            topic::set_managed(admin).await?;
-        }
-        Ok(())
+        topic::finish(admin, self.is_managed).await
     }
 
     /// Returns `None` if the topic needs no restore, and fails if it has other contents.
@@ -126,9 +125,12 @@ impl SchemasPlan {
         let is_writable = !RegistryConfig::is_managed(&existing.configs)
             && Some(existing.partitions) == planned.new.partitions;
 
+        let is_unfinished =
+            self.is_managed || existing.configs.contains_key(RegistryConfig::RESTORING);
+
         match self.log.progress(&existing.records, existing.end) {
             Progress::Incomplete if is_writable => return Ok(Some(existing.end)),
-            Progress::Complete if is_writable && self.is_managed => return Ok(Some(existing.end)),
+            Progress::Complete if is_writable && is_unfinished => return Ok(Some(existing.end)),
             _ => {}
         }
 

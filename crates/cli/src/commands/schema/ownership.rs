@@ -92,7 +92,11 @@ pub(super) async fn hand_back(
 
 impl Render for RegistryStatus {
     fn text(&self, text: &mut Text) {
-        let state = if self.managed { "managed by Ottla" } else { "read-only: not taken over" };
+        let state = match (self.managed, self.restoring) {
+            (true, _) => "managed by Ottla",
+            (false, true) => "read-only: `ottla tier restore` has not finished",
+            (false, false) => "read-only: not taken over",
+        };
         let progress = if self.current { "current" } else { "not current" };
 
         text.field("url", &self.url);

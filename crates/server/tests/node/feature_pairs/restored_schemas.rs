@@ -168,6 +168,11 @@ fn restored_registry_has_every_id_and_assigns_none_again() -> Result<()> {
     wait_until("the read-only registry", TIMEOUT, || {
         new.request("GET", "/ottla/status", "").is_ok_and(|it| it["managed"] == false)
     })?;
+    new.node.ottla("topic alter _schemas --config ottla.schema.registry.restoring=true", "")?;
+    let take_over = run_line(new.node.bootstrap(), "schema take-over --yes", "")?;
+    ensure!(take_over.stderr.contains("`ottla tier restore` has not finished"), "{take_over:?}");
+    check_failure("doctor", &run_line(new.node.bootstrap(), "doctor", "")?, 10, &[])?;
+
     let backup = copy.file_name().unwrap().to_string_lossy();
     let repeat = format!("--backup {}", backup.split('.').next().unwrap());
     check_failure("resume", &new.restore(&repeat)?, 0, &[])?;

@@ -114,13 +114,16 @@ async fn flush(producer: &mut Producer, pending: Vec<PendingRecord>) -> Result<(
     Ok(())
 }
 
-pub(super) async fn set_managed(admin: &Admin) -> Result<(), Failure> {
-    let change = ConfigAlteration {
-        name: RegistryConfig::MANAGED.to_owned(),
-        op: AlterOp::Set,
-        value: Some("true".to_owned()),
-    };
+/// Marks the restore as finished.
+pub(super) async fn finish(admin: &Admin, is_managed: bool) -> Result<(), Failure> {
+    let name = RegistryConfig::RESTORING.to_owned();
+    let mut changes = vec![ConfigAlteration { name, op: AlterOp::Delete, value: None }];
+
+    if is_managed {
+        let name = RegistryConfig::MANAGED.to_owned();
+        changes.push(ConfigAlteration { name, op: AlterOp::Set, value: Some("true".to_owned()) });
+    }
 
     let resource = ConfigResource::new(ResourceType::Topic, TOPIC);
-    Ok(admin.alter_configs(&resource, &[change], false).await?)
+    Ok(admin.alter_configs(&resource, &changes, false).await?)
 }
