@@ -14,6 +14,7 @@ mod leaders;
 mod machine;
 mod node;
 mod permissions;
+mod read_only_topics;
 mod readiness;
 mod report;
 mod schema_registry;

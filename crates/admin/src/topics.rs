@@ -8,7 +8,7 @@ use ottla_cli_support::pluralize;
 use ottla_client::{Admin, TopicMetadata};
 use ottla_types::PartitionIndex;
 
-pub(crate) use self::configs::topics_with_enabled_config;
+pub(crate) use self::configs::{topics_with_config, topics_with_enabled_config};
 pub use self::describe::{PartitionReport, TopicReport, add_log_offsets, describe_topic};
 pub use self::trim::TrimPlan;
 use crate::suggest::{is_missing, with_topic_suggestion};

@@ -39,8 +39,8 @@ mod tombstones;
 mod truncation;
 
 use epochs::PendingAppend;
-pub use manager::ReplicaFetcherManager;
 use manager::{FetcherCommand, Inbox, fetcher_number};
+pub use manager::{LastingFetchError, ReplicaFetcherManager};
 use metrics::FetcherMetrics;
 pub use read_ahead_tag::ReadAheadPositions;
 use rejections::Rejections;
@@ -292,15 +292,24 @@ impl<S: Storage> FetcherTask<S> {
             let until = now.after(crate::HANG_CHECK_INTERVAL);
             let hung = self.partitions.iter().filter(|(_, partition)| partition.is_hung());
             hung.for_each(|(key, _)| self.core.pause_until(*key, until));
+
+            // No further request will show whether the errors persist.
+            if self.partitions.values().all(|partition| partition.is_hung()) {
+                self.reset_errors();
+            }
         }
+    }
+
+    fn reset_errors(&mut self) {
+        self.failures = 0;
+        self.reset_rejections();
+        *self.metrics.lasting_error.lock() = None;
     }
 
     async fn wait_for_work(&mut self) {
         if self.partitions.is_empty() {
             // The errors say nothing about a leader that has returned since.
-            self.failures = 0;
-            self.reset_rejections();
-            *self.metrics.lasting_error.lock() = None;
+            self.reset_errors();
 
             let registry = &self.node.metrics;
             self.metrics.unregister(registry, (self.leader, self.number));

@@ -43,7 +43,9 @@ pub use directories::{
 pub use directory::DirectoryHandle;
 pub use disk_reads::PageCacheLoader;
 pub use error_code::{append_rejection, log_error_code, read_error_code};
-pub use fetcher::{ReadAheadPositions, ReplicaFetcherManager, wait_until_durable};
+pub use fetcher::{
+    LastingFetchError, ReadAheadPositions, ReplicaFetcherManager, wait_until_durable,
+};
 pub use hang_monitor::{HANG_CHECK_INTERVAL, HangMonitor};
 pub use housekeeping::{Housekeeping, HousekeepingTask};
 pub use manager::{LastLeadershipGain, ReplicaManager};

@@ -39,7 +39,16 @@ impl Telemetry {
     /// The leaders that this broker's replicas keep failing to fetch from, each with the last error.
     pub fn fetch_errors_status(&self) -> Value {
         let errors = self.replicas.fetchers.lasting_errors();
-        errors.into_iter().map(|(leader, error)| json!([leader.0, error])).collect()
+
+        let entries = errors.into_iter().map(|it| {
+            let partitions = it.partitions.map(|all| {
+                Value::from_iter(
+                    all.iter().map(|(topic, index)| json!([topic.to_string(), index.0])),
+                )
+            });
+            json!({"leader": it.leader.0, "error": it.error, "partitions": partitions})
+        });
+        entries.collect()
     }
 
     /// The advertised addresses of all registered brokers. `current` is the listener that received the request.

@@ -53,7 +53,7 @@ fn add_wrong_address(
 
     let mut fetch_errors = observed.brokers.iter().flat_map(|it| &it.fetch_errors);
     let fails_for_brokers = observed.vantage == Vantage::Broker
-        || fetch_errors.any(|(leader, _)| ids.contains(&NodeId(*leader)));
+        || fetch_errors.any(|it| ids.contains(&NodeId(it.leader)));
     let name = match observed.used_inter_broker_listener() {
         Some(name) if fails_for_brokers => name,
         _ => return causes.add(None, finding),

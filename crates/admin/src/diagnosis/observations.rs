@@ -8,6 +8,7 @@ use ottla_client::{
 };
 use ottla_planner::throttle::Configs;
 use ottla_types::{NodeId, PartitionIndex};
+use serde::Deserialize;
 
 use super::Gap;
 use crate::cluster::nodes::ottla_release;
@@ -74,12 +75,24 @@ pub(crate) struct BrokerObservation {
     pub(super) configs: Observed<BTreeMap<String, String>>,
     /// Its log directories.
     pub(crate) directories: Observed<Vec<Directory>>,
+    /// Whether the request for those has timed out.
+    pub(super) have_directories_timed_out: bool,
     /// The problems that an Ottla broker reports itself, as in `/healthz`.
     pub(super) storage_problems: Vec<String>,
-    /// The ids of the leaders that an Ottla broker keeps failing to fetch from, each with the last error.
-    pub(super) fetch_errors: Vec<(u32, String)>,
+    /// The leaders that an Ottla broker keeps failing to fetch from.
+    pub(super) fetch_errors: Vec<FetchError>,
     /// Why those are not known.
     pub(super) fetch_errors_gap: Option<Gap>,
+}
+
+/// An entry of `ottla.status.fetch.errors`.
+#[derive(Debug, Deserialize)]
+pub(super) struct FetchError {
+    pub(super) leader: u32,
+    /// The last error.
+    pub(super) error: String,
+    /// The topic ids and indexes of the affected partitions, unless those are all of that leader's.
+    pub(super) partitions: Option<BTreeSet<(String, u32)>>,
 }
 
 /// The result of connecting to a broker's advertised address.
@@ -166,6 +179,7 @@ impl BrokerObservation {
             contact,
             configs: Err(gap.clone()),
             directories: Err(gap),
+            have_directories_timed_out: false,
             storage_problems: Vec::new(),
             fetch_errors: Vec::new(),
             fetch_errors_gap: None,

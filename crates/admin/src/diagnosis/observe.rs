@@ -2,6 +2,7 @@
 
 mod broker;
 mod listeners;
+mod races;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
@@ -253,12 +254,15 @@ async fn add_controller_state(admin: &Admin, observed: &mut Observations) {
         }
     };
 
-    observed.still_fetching = Box::pin(find_still_fetching(admin, quorum, observed)).await;
+    let still_fetching = Box::pin(find_still_fetching(admin, quorum, observed)).await;
+    observed.still_fetching =
+        &still_fetching - &Box::pin(races::find_restarted(admin, observed, &still_fetching)).await;
 
     let reassignments = fetch_reassignments(admin).await;
     observed.reassignments =
         reassignments.map_err(|it| Gap::from_error(&it, "Describe on the cluster"));
     observed.standbys = mixed::find_standbys(admin, quorum, &observed.runs_ottla()).await;
+    Box::pin(races::update_reassigned(admin, observed)).await;
 
     match find_quorum_conflict(admin).await {
         Ok(conflict) => observed.quorum_conflict = conflict,

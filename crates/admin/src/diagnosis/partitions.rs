@@ -10,6 +10,7 @@ use super::finding::format_nodes;
 use super::observations::Observed;
 use super::{Causes, Finding, Gap, Observations, Problem, Severity, check};
 use crate::partitions::is_healthy;
+use crate::schemas::SCHEMAS_TOPIC;
 use crate::text::abbreviate_list;
 
 type Partition<'a> = (TopicPartition, &'a PartitionMetadata);
@@ -161,9 +162,11 @@ fn advice_for_offline(observed: &Observations, offline: &[&Partition<'_>]) -> St
     let mut candidates = BTreeSet::new();
     let mut possible_candidates = BTreeSet::new();
     let mut without_candidate = Vec::new();
+    let mut has_schemas_without_candidate = false;
 
     for (name, partition) in offline {
         match electable_replicas(observed, &name.topic, partition) {
+            Ok([]) if name.topic == SCHEMAS_TOPIC => has_schemas_without_candidate = true,
             Ok([]) => without_candidate.push(name.to_string()),
             Ok(replicas) => candidates.extend(replicas),
             Err(_) => possible_candidates.extend(&partition.replicas),
@@ -181,6 +184,9 @@ fn advice_for_offline(observed: &Observations, offline: &[&Partition<'_>]) -> St
     if !without_candidate.is_empty() {
         let names = abbreviate_list(&without_candidate);
         advice.push(format!("There is no eligible replica of {names}: {NO_CANDIDATE_ADVICE}"));
+    }
+    if has_schemas_without_candidate {
+        advice.push(NO_SCHEMAS_CANDIDATE_ADVICE.to_owned());
     }
     advice.join(" ")
 }
@@ -211,6 +217,10 @@ fn advice_for_candidates(observed: &Observations, candidates: BTreeSet<NodeId>) 
 const NO_CANDIDATE_ADVICE: &str = "start all brokers that host the replicas, and search the broker logs for \
     `offline`. Only if those replicas are permanently lost, run `ottla partition elect TOPIC --unclean` to elect the \
     live replica with the longest log; any records missing from that log are lost.";
+
+const NO_SCHEMAS_CANDIDATE_ADVICE: &str = "There is no eligible replica of _schemas: start all brokers that host it. \
+    If its in-sync replicas are permanently lost, follow \"Lost replicas\" in docs/operate/schema-registry.md; an unclean \
+    election alone would let the ids of lost schemas be assigned again.";
 
 fn check_under_min_isr(observed: &Observations, partitions: &[Partition<'_>]) -> Option<Finding> {
     let is_under = |(name, partition): &&Partition<'_>| {

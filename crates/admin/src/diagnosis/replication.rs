@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_cli_support::pluralize;
-use ottla_client::{PartitionMetadata, TopicPartition};
+use ottla_client::{PartitionMetadata, TopicMetadata, TopicPartition};
 use ottla_types::NodeId;
 
 use super::finding::format_nodes;
@@ -17,6 +17,18 @@ struct FailedFetch<'a> {
     follower: NodeId,
     leader: NodeId,
     error: &'a str,
+    /// As in [`FetchError::partitions`](super::observations::FetchError::partitions).
+    partitions: Option<&'a BTreeSet<(String, u32)>>,
+}
+
+impl FailedFetch<'_> {
+    fn stalls(&self, topic: &TopicMetadata, partition: &PartitionMetadata) -> bool {
+        partition.leader == Some(self.leader)
+            && partition.isr.contains(&self.follower)
+            && self
+                .partitions
+                .is_none_or(|it| it.contains(&(topic.id.to_string(), partition.index.0)))
+    }
 }
 
 /// The broker that a group of failed fetches has in common.
@@ -29,15 +41,21 @@ enum Suspect {
 pub(super) fn check(observed: &Observations, causes: &mut Causes) {
     let mut remaining = Vec::new();
     for broker in &observed.brokers {
-        remaining.extend(broker.fetch_errors.iter().map(|(leader, error)| FailedFetch {
+        remaining.extend(broker.fetch_errors.iter().map(|it| FailedFetch {
             follower: broker.node.id,
-            leader: NodeId(*leader),
-            error,
+            leader: NodeId(it.leader),
+            error: &it.error,
+            partitions: it.partitions.as_ref(),
         }));
     }
 
-    // Failed fetches from a leader that is down need no finding of their own.
-    remaining.retain(|it| observed.is_live(it.leader) && causes.find(&[it.leader]).is_none());
+    // Failed fetches from a leader that is down, or reports a problem itself, need no finding of their own.
+    remaining.retain(|fetch| {
+        let mut working =
+            observed.brokers.iter().filter(|it| it.is_serving() && it.storage_problems.is_empty());
+        working.any(|it| it.node.id == fetch.leader)
+            || (observed.is_live(fetch.leader) && causes.find(&[fetch.leader]).is_none())
+    });
 
     while let Some(suspect) = find_suspect(&remaining, causes) {
         let (fetches, others): (Vec<_>, Vec<_>) = remaining.into_iter().partition(|it| {
@@ -138,14 +156,12 @@ fn advise(observed: &Observations, suspect: Suspect) -> String {
 
 /// Finds the partitions whose high watermark waits for a follower that cannot fetch.
 fn check_stalled(observed: &Observations, fetches: &[FailedFetch<'_>]) -> Option<Finding> {
-    let is_stalled = |partition: &&PartitionMetadata| {
-        let mut from_leader = fetches.iter().filter(|it| partition.leader == Some(it.leader));
-        from_leader.any(|it| partition.isr.contains(&it.follower))
-    };
-
     let mut stalled = Vec::new();
     for topic in sorted_topics(observed) {
-        let partitions = topic.partitions.iter().filter(is_stalled);
+        let partitions = topic
+            .partitions
+            .iter()
+            .filter(|it| fetches.iter().any(|fetch| fetch.stalls(topic, it)));
         stalled.extend(partitions.map(|it| TopicPartition::new(topic.name.as_str(), it.index)));
     }
     if stalled.is_empty() {

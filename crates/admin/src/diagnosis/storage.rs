@@ -6,6 +6,8 @@ use super::observations::BrokerObservation;
 use super::{Causes, Finding, Gap, Observations, Problem, Severity, check};
 use crate::text::{abbreviate_list, format_bytes};
 
+const STORAGE_PROBLEM: Problem = Problem { check: check::LOG_DIRECTORIES, name: "storage_problem" };
+
 /// With less free space, a node may be unable to roll a new segment.
 const MIN_FREE_BYTES: u64 = 64 << 20;
 /// Free space is low if it is less than the disk size divided by this number (5%).
@@ -80,7 +82,15 @@ fn check_directories(broker: &BrokerObservation) -> Vec<Finding> {
     for directory in broker.directories.iter().flatten() {
         let path = &directory.path;
 
-        if let Some(error) = &directory.error {
+        if directory.error.is_some() && has_only_hung_directories(broker) {
+            findings.push(Finding::new(
+                STORAGE_PROBLEM,
+                Severity::Failed,
+                format!("broker {id} has a hung log directory, {path}"),
+                "Its disk does not respond: check the volume and the kernel log. The broker recovers by itself once it \
+                 does, whereas a restart would block on the disk.",
+            ));
+        } else if let Some(error) = &directory.error {
             findings.push(Finding::new(
                 Problem { check: check::LOG_DIRECTORIES, name: "offline_log_directory" },
                 Severity::Failed,
@@ -110,9 +120,25 @@ fn check_directories(broker: &BrokerObservation) -> Vec<Finding> {
     findings
 }
 
+/// DescribeLogDirs has the same error for a hung and a failed directory.
+fn has_only_hung_directories(broker: &BrokerObservation) -> bool {
+    let reports = |label: &str| broker.storage_problems.iter().any(|it| it.starts_with(label));
+    reports("hung log directories") && !reports("offline log directories")
+}
+
+/// A broker takes some seconds to report a hung disk, which blocks this request from the start.
+fn check_timeout(broker: &BrokerObservation) -> Option<Finding> {
+    let detail = format!("broker {} does not describe its log directories in time", broker.node.id);
+    let advice = "One of its disks may be hung, or the broker overloaded. Repeat the check, and see the broker's log.";
+
+    broker
+        .have_directories_timed_out
+        .then(|| Finding::new(STORAGE_PROBLEM, Severity::Warning, detail, advice))
+}
+
 fn check_reported_problems(broker: &BrokerObservation) -> Option<Finding> {
     if broker.storage_problems.is_empty() {
-        return None;
+        return check_timeout(broker);
     }
 
     let problems = Vec::from_iter(broker.storage_problems.iter().map(|it| reword_count(it)));
@@ -124,7 +150,7 @@ fn check_reported_problems(broker: &BrokerObservation) -> Option<Finding> {
     }
 
     Some(Finding::new(
-        Problem { check: check::LOG_DIRECTORIES, name: "storage_problem" },
+        STORAGE_PROBLEM,
         Severity::Failed,
         detail,
         "The broker's log has the cause. It recovers by itself once a hung disk responds, or space or file descriptors \

@@ -10,7 +10,7 @@ use ottla_client::{
 use ottla_metadata::controller::BrokerMode;
 use ottla_types::{PartitionIndex, Timestamp, Uuid};
 
-use super::observations::{BrokerObservation, Directory, Endpoint, Listeners, Probe};
+use super::observations::{BrokerObservation, Directory, Endpoint, FetchError, Listeners, Probe};
 use super::*;
 
 mod listeners_and_replication;
@@ -27,6 +27,10 @@ fn replica(id: u32, caught_up_ms: i64) -> QuorumReplica {
     replica.last_fetch = Some(Timestamp(caught_up_ms));
     replica.last_caught_up = Some(Timestamp(caught_up_ms));
     replica
+}
+
+fn fetch_error(leader: u32, error: &str) -> FetchError {
+    FetchError { leader, error: error.to_owned(), partitions: None }
 }
 
 fn broker(id: u32) -> BrokerObservation {
@@ -168,7 +172,7 @@ impl Observations {
 
     fn fail_fetches(&mut self, followers: &[u32], leader: u32) {
         for id in followers {
-            self.broker(*id).fetch_errors.push((leader, "refused".to_owned()));
+            self.broker(*id).fetch_errors.push(fetch_error(leader, "refused"));
         }
     }
 
@@ -448,7 +452,14 @@ fn unknown_min_isr_is_not_taken_for_enough_replicas() {
 
 #[test]
 fn disk_faults_are_the_cause_of_lost_replicas() {
-    let faults: [(fn(&mut BrokerObservation), _); 4] = [
+    let faults: [(fn(&mut BrokerObservation), _); 5] = [
+        (
+            |it| {
+                it.directories.as_mut().unwrap()[0].error = Some("ERROR".to_owned());
+                it.storage_problems = vec!["hung log directories: 1".to_owned()];
+            },
+            "Failed: broker 3 has a hung log directory, /data",
+        ),
         (
             |it| it.directories.as_mut().unwrap()[0].error = Some("ERROR".to_owned()),
             "Failed: broker 3 has an offline log directory, /data: ERROR",
@@ -488,7 +499,7 @@ fn disk_faults_are_the_cause_of_lost_replicas() {
 fn failing_fetches_are_a_cause_unless_the_leader_is_down() {
     let wrong_password = |it: &mut Observations| {
         it.add_topic("t", &[1, 2, 3], &[1, 2]);
-        it.broker(3).fetch_errors = vec![(1, "wrong password".to_owned())];
+        it.broker(3).fetch_errors = vec![fetch_error(1, "wrong password")];
     };
     check(
         3,
@@ -497,10 +508,21 @@ fn failing_fetches_are_a_cause_unless_the_leader_is_down() {
     );
 
     let leader_down = |it: &mut Observations| {
-        it.broker(3).fetch_errors = vec![(1, "refused".to_owned())];
+        it.broker(3).fetch_errors = vec![fetch_error(1, "refused")];
         it.fence(1, Contact::Refused);
     };
     check(3, leader_down, &["Warning: broker 1 is down"]);
+}
+
+#[test]
+fn timeout_of_the_log_directories_is_a_finding() {
+    let timed_out = |it: &mut Observations| {
+        it.broker(3).directories = Err(Gap::unknown("timed out"));
+        it.broker(3).have_directories_timed_out = true;
+    };
+
+    let warning = "Warning: broker 3 does not describe its log directories in time";
+    check(3, timed_out, &[warning, "Unknown: log directories"]);
 }
 
 #[test]
@@ -671,6 +693,17 @@ fn unclean_election_is_advised_only_without_an_eligible_replica() {
         assert_eq!(diagnosis.has_passed(check::ELIGIBLE_REPLICAS), expected != unknown);
         assert!(diagnosis.unchecked.iter().all(|it| it.check != check::PARTITIONS));
     }
+}
+
+#[test]
+fn offline_schemas_topic_has_its_own_procedure() {
+    let offline = |it: &mut Observations| {
+        it.add_topic("_schemas", &[2, 3], &[]);
+        it.eligible.insert("_schemas".to_owned(), Ok(BTreeMap::new()));
+    };
+
+    let advice = advice(offline, "offline_partitions");
+    assert!(advice.contains("Lost replicas") && !advice.contains("--unclean"), "{advice}");
 }
 
 #[test]

@@ -6,7 +6,8 @@ use ottla_transcoder::RegistryClient;
 
 use super::node::LocalNode;
 use super::{
-    Report, Verdict, bootstrap, describe_port_owner, leaders, machine, permissions, schema_registry,
+    Report, Verdict, bootstrap, describe_port_owner, leaders, machine, permissions,
+    read_only_topics, schema_registry,
 };
 use crate::diagnosis::{
     Contact, Diagnosis, DiskSpace, GapKind, Observations, QuorumState, Severity, Vantage, check,
@@ -70,6 +71,8 @@ pub(super) async fn check(
     for broker in &serving {
         machine::check_open_files(&broker.node, report).await;
     }
+
+    Box::pin(read_only_topics::check(admin, &observed.metadata, report)).await;
 
     let nodes = Vec::from_iter(serving.iter().map(|it| &it.node));
     Box::pin(schema_registry::check(admin, &nodes, &observed.metadata, registry, report)).await;

@@ -17,6 +17,16 @@ pub(crate) async fn topics_with_enabled_config(
     topics: &[TopicMetadata],
     keys: &[&str],
 ) -> Result<BTreeSet<String>, Failure> {
+    topics_with_config(admin, topics, keys, |value| value.eq_ignore_ascii_case("true")).await
+}
+
+/// Likewise, the topics in which one of `keys` has a value that `accepts` selects.
+pub(crate) async fn topics_with_config(
+    admin: &Admin,
+    topics: &[TopicMetadata],
+    keys: &[&str],
+    accepts: fn(&str) -> bool,
+) -> Result<BTreeSet<String>, Failure> {
     let resource = |topic: &TopicMetadata| DescribeConfigsResource {
         resource_type: ResourceType::Topic.code(),
         resource_name: topic.name.as_str().into(),
@@ -43,7 +53,7 @@ pub(crate) async fn topics_with_enabled_config(
             }
 
             let mut values = result.configs.iter().filter_map(|config| config.value.as_ref());
-            if values.any(|value| value.eq_ignore_ascii_case("true")) {
+            if values.any(|value| accepts(value)) {
                 enabled.insert(name);
             }
         }

@@ -31,6 +31,18 @@ pub struct ReplicaFetcherManager<S: Storage = FsStorage> {
     state: Mutex<ManagerState<S>>,
 }
 
+/// A leader that this broker keeps failing to fetch from.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct LastingFetchError {
+    /// The leader.
+    pub leader: NodeId,
+    /// The last error.
+    pub error: String,
+    /// The affected partitions, if the leader's other fetchers work.
+    pub partitions: Option<Vec<(TopicId, PartitionIndex)>>,
+}
+
 /// Handle to a running fetcher task.
 struct FetcherHandle<S: Storage> {
     inbox: Arc<Inbox<S>>,
@@ -95,30 +107,12 @@ impl<S: Storage> ReplicaFetcherManager<S> {
         self.assign(&mut self.state.lock(), partition, leader);
     }
 
-    /// The last error for each leader whose fetch requests keep failing.
-    pub fn lasting_errors(&self) -> BTreeMap<NodeId, String> {
+    /// The leaders whose fetch requests keep failing.
+    pub fn lasting_errors(&self) -> Vec<LastingFetchError> {
         let state = self.state.lock();
-        let active = state.tasks.iter().filter(|(_, fetcher)| fetcher.partition_count > 0);
+        let leaders = BTreeSet::from_iter(state.tasks.keys().map(|(leader, _)| *leader));
 
-        let mut errors = BTreeMap::new();
-        let mut rejections = BTreeMap::new();
-        let mut accepting = BTreeSet::new();
-
-        for ((leader, _), fetcher) in active {
-            if let Some(error) = fetcher.metrics.lasting_error.lock().clone() {
-                errors.insert(*leader, error);
-            }
-            if let Some(rejection) = fetcher.metrics.lasting_rejection.lock().clone() {
-                rejections.insert(*leader, rejection);
-            } else {
-                accepting.insert(*leader);
-            }
-        }
-
-        // If only some fetchers are rejected, their partitions are the cause, such as those of a new topic.
-        rejections.retain(|leader, _| !accepting.contains(leader));
-        errors.extend(rejections);
-        errors
+        leaders.into_iter().filter_map(|leader| state.lasting_error(leader)).collect()
     }
 
     /// Passes a partition that has moved to another log directory on to that directory's fetcher. Only its current
@@ -233,6 +227,27 @@ fn fetcher_hash(name: &ottla_types::TopicPartition) -> u32 {
 }
 
 impl<S: Storage> ManagerState<S> {
+    fn lasting_error(&self, leader: NodeId) -> Option<LastingFetchError> {
+        let active = self.tasks.iter().filter(|(id, it)| id.0 == leader && it.partition_count > 0);
+
+        // If only some fetchers are rejected, their partitions are the cause, such as those of a new topic.
+        let rejections = active.clone().map(|(_, it)| it.metrics.lasting_rejection.lock().clone());
+        if let Some(error) = rejections.collect::<Option<Vec<_>>>().and_then(|mut all| all.pop()) {
+            return Some(LastingFetchError { leader, error, partitions: None });
+        }
+
+        let errors = active
+            .clone()
+            .filter_map(|(id, it)| Some((id, it.metrics.lasting_error.lock().clone()?)));
+        let errors = BTreeMap::from_iter(errors);
+        let error = errors.values().next()?.clone();
+
+        let affected = self.sources.iter().filter(|(_, source)| errors.contains_key(source));
+        let partitions =
+            (errors.len() < active.count()).then(|| affected.map(|(key, _)| *key).collect());
+        Some(LastingFetchError { leader, error, partitions })
+    }
+
     fn remove_from_fetcher(&mut self, source: FetcherId, key: Key) {
         let Some(running) = self.tasks.get_mut(&source) else { return };
         running.inbox.send(FetcherCommand::Leave(key));

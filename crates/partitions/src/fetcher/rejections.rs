@@ -39,7 +39,7 @@ impl Rejections {
 
         let since = *self.since.get_or_insert(now);
         (now.since(since) >= LASTING_AFTER).then(|| {
-            format!("every fetch is rejected with {code}; another broker may be at its address, or it denies this one")
+            format!("every fetch is rejected with {code}; the metadata of one of them lags, another broker is at that address, or it denies this one")
         })
     }
 }

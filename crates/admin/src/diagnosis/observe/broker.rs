@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use crate::cluster::nodes::SOFTWARE_KEYS;
 use crate::diagnosis::internal_topics::DEFAULT_REPLICAS_KEY;
 use crate::diagnosis::listeners::is_wildcard;
-use crate::diagnosis::observations::{BrokerObservation, Directory, Observed};
+use crate::diagnosis::observations::{BrokerObservation, Directory};
 use crate::diagnosis::{Contact, Gap, internal_topics};
 
 /// How long a live broker may take for each request.
@@ -48,9 +48,7 @@ pub(super) async fn observe(
     broker.configs = configs.map_err(|it| Gap::from_error(&it, "DescribeConfigs on the cluster"));
 
     if broker.runs_ottla() == Some(true) {
-        // If this request fails, so does that for the directories, which reports it.
-        let problems = read_status(admin, &broker.node, "ottla.status.problems").await;
-        broker.storage_problems = problems.ok().flatten().unwrap_or_default();
+        broker.storage_problems = read_problems(admin, &broker.node).await;
 
         match read_status(admin, &broker.node, "ottla.status.fetch.errors").await {
             Ok(Some(errors)) => broker.fetch_errors = errors,
@@ -65,8 +63,23 @@ pub(super) async fn observe(
     }
 
     // Last, because a hung disk may block it.
-    broker.directories = describe_directories(admin, &broker.node).await;
+    let directories = describe_directories(admin, &broker.node).await;
+    broker.have_directories_timed_out =
+        directories.as_ref().is_err_and(|it| classify(it) == Contact::Silent);
+    broker.directories = directories.map_err(|it| Gap::from_error(&it, "Describe on the cluster"));
+
+    // The broker may have noticed the problem only since it was asked.
+    let has_error = broker.directories.iter().flatten().any(|it| it.error.is_some());
+    if has_error && broker.storage_problems.is_empty() && broker.runs_ottla() == Some(true) {
+        broker.storage_problems = read_problems(admin, &broker.node).await;
+    }
     broker
+}
+
+/// If this request fails, so does that for the directories, which reports it.
+async fn read_problems(admin: &Admin, node: &Node) -> Vec<String> {
+    let problems = read_status(admin, node, "ottla.status.problems").await;
+    problems.ok().flatten().unwrap_or_default()
 }
 
 /// `None` from a release that lacks the page, or has another format.
@@ -93,7 +106,7 @@ pub(super) async fn fetch_status(
     Ok(parts.into_iter().filter_map(|it| it.value).collect())
 }
 
-async fn contact(admin: &Admin, node: &Node, metadata: &ClusterMetadata) -> Contact {
+pub(super) async fn contact(admin: &Admin, node: &Node, metadata: &ClusterMetadata) -> Contact {
     if is_wildcard(&node.address) {
         return Contact::Wildcard;
     }
@@ -174,7 +187,7 @@ async fn describe_configs(
     Ok(configs.into_iter().filter_map(|it| Some((it.name, it.value?))).collect())
 }
 
-async fn describe_directories(admin: &Admin, node: &Node) -> Observed<Vec<Directory>> {
+async fn describe_directories(admin: &Admin, node: &Node) -> Result<Vec<Directory>, ClientError> {
     let request = Box::pin(async {
         // Without topics, the response lists no replicas.
         let request = DescribeLogDirsRequest { topics: Some(Vec::new()) };
@@ -183,8 +196,7 @@ async fn describe_directories(admin: &Admin, node: &Node) -> Observed<Vec<Direct
         BrokerError::check(response.error_code, None, || format!("broker {}", node.id))?;
         Ok(response.results)
     });
-    let results = with_timeout(node, request).await;
-    let results = results.map_err(|error| Gap::from_error(&error, "Describe on the cluster"))?;
+    let results = with_timeout(node, request).await?;
 
     let directories = results.into_iter().map(|it| Directory {
         path: it.log_dir.as_str().to_owned(),

@@ -18,6 +18,8 @@ use crate::diagnosis::{Gap, listeners};
 
 /// Short, because a firewall may drop every probe, and the console's overview waits for them.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Longer than a stopping broker takes from closing its first listener to closing its last.
+const LISTENERS_CLOSE_TIME: Duration = Duration::from_millis(200);
 /// The probes run concurrently, and each takes one of the broker's file descriptors.
 const PROBES_MAX: usize = 64;
 
@@ -56,7 +58,9 @@ pub(super) async fn observe(
     if vantage == Vantage::Broker {
         let probes = found.endpoints.iter().enumerate();
         let probes = probes.filter(|(_, it)| listeners::needs_probe(&found, it, brokers));
-        let probes = probes.take(PROBES_MAX).map(async |(index, it)| (index, probe(it).await));
+        let probes = probes
+            .take(PROBES_MAX)
+            .map(async |(index, it)| (index, probe_running_broker(it, brokers).await));
 
         for (index, result) in join_all(probes).await {
             if let Some(endpoint) = found.endpoints.get_mut(index) {
@@ -84,8 +88,23 @@ async fn fetch_page(admin: &Admin, brokers: &[BrokerObservation]) -> Observed<Pa
     Err(gap.unwrap_or_else(|| Gap::unknown("no broker lists them")))
 }
 
+/// A refusal says nothing about the address if the broker has stopped since it responded.
+async fn probe_running_broker(endpoint: &Endpoint, brokers: &[BrokerObservation]) -> Probe {
+    let result = probe(&endpoint.address).await;
+    let broker = brokers.iter().find(|it| it.node.id == endpoint.broker);
+    let (Probe::Refused, Some(broker)) = (&result, broker) else { return result };
+
+    tokio::time::sleep(LISTENERS_CLOSE_TIME).await;
+    match probe(&broker.node.address).await {
+        Probe::Connects => probe(&endpoint.address).await,
+        Probe::Refused | Probe::Failed(_) => {
+            Probe::Failed("the broker has just stopped".to_owned())
+        }
+    }
+}
+
 /// Opens a TCP connection, and closes it without sending anything.
-async fn probe(Endpoint { address, .. }: &Endpoint) -> Probe {
+async fn probe(address: &HostPort) -> Probe {
     let connecting = TcpStream::connect((address.host.as_str(), address.port));
 
     match timeout(PROBE_TIMEOUT, connecting).await {

@@ -175,3 +175,33 @@ fn follower_that_cannot_fetch_is_a_failure_while_it_is_in_sync() {
     ];
     check(3, cut_off, &expected);
 }
+
+#[test]
+fn only_the_partitions_of_a_failing_fetcher_are_stalled() {
+    const FETCHES: &str = "broker 3 cannot fetch from broker 1: refused";
+
+    for (index, expected) in
+        [(0, &[&format!("Failed: {FETCHES}"), STALLED][..]), (1, &[&format!("Warning: {FETCHES}")])]
+    {
+        let fault = |it: &mut Observations| {
+            it.add_topic("t", &[1, 2, 3], &[1, 2, 3]);
+            it.fail_fetches(&[3], 1);
+
+            let topic = it.metadata.topics[0].id.to_string();
+            it.broker(3).fetch_errors[0].partitions = Some([(topic, index)].into());
+        };
+        check(3, fault, expected);
+    }
+}
+
+#[test]
+fn full_disk_does_not_hide_that_a_leader_cannot_be_fetched_from() {
+    let fault = |it: &mut Observations| {
+        it.add_topic("t", &[3, 1, 2], &[3, 1, 2]);
+        it.broker(3).directories.as_mut().unwrap()[0].space = Some((0, 1 << 40));
+        it.fail_fetches(&[1, 2], 3);
+    };
+
+    let full = "Failed: broker 3 has a full log directory, /data: 0 B free";
+    check(3, fault, &[full, "Failed: brokers 1, 2 cannot fetch from broker 3: refused", STALLED]);
+}
