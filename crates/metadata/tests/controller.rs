@@ -69,21 +69,24 @@ fn elections_without_elr_match_golden_file() {
 
 #[test]
 fn managed_schemas_topic_elects_only_a_log_that_is_known_to_be_complete() {
-    // Broker 3 leaves the ISR. Then all restart, and a new controller knows nothing of the ISR before that.
-    for (is_managed, logs, expected) in [
-        (true, ["epochs=0:9", "epochs=0:9"], Some(1)),
-        (true, ["incomplete", "epochs=0:9"], Some(2)),
-        (true, ["epochs=0:9", "incomplete"], Some(1)),
-        (true, ["incomplete", "incomplete"], None),
-        (true, ["epochs=0:7 uncertain", "incomplete"], None),
-        (false, ["incomplete", "incomplete"], Some(3)),
+    // Broker 3 leaves the ISR, and then all restart. The logs are those of the last leader, broker 2, and of broker 1,
+    // of which a new controller does not know that it was in sync.
+    const FAILOVER: &str = "resign\nactivate 2\n";
+
+    for (is_managed, failover, logs, expected) in [
+        (true, FAILOVER, ["epochs=0:9", "incomplete"], Some(2)),
+        (true, "", ["incomplete", "epochs=0:9"], Some(1)),
+        (true, FAILOVER, ["incomplete", "epochs=0:9"], None),
+        (true, "", ["incomplete", "incomplete"], None),
+        (true, "", ["epochs=0:7 uncertain", "incomplete"], None),
+        (false, "", ["incomplete", "incomplete"], Some(3)),
     ] {
-        let [first, second] = logs;
+        let [second, first] = logs;
         let script = format!(
             "activate 1\nregister 1\nregister 2\nregister 3\nheartbeat 1\nheartbeat 2\nheartbeat 3\n\
              create _schemas assign=1,2,3 set:cleanup.policy=compact set:min.insync.replicas=2 \
              set:ottla.schema.registry.managed={is_managed}\n\
-             heartbeat 3 fence\nat 20000\nregister 1 as=2\nregister 2 as=2\nregister 3 as=2\nresign\nactivate 2\n\
+             heartbeat 3 fence\nat 20000\nregister 2 as=2\nregister 1 as=2\nregister 3 as=2\n{failover}\
              log _schemas-0 by=1 {first}\nheartbeat 1\nlog _schemas-0 by=2 {second}\nheartbeat 2\n\
              log _schemas-0 by=3 epochs=0:5\nheartbeat 3"
         );
@@ -92,7 +95,7 @@ fn managed_schemas_topic_elects_only_a_log_that_is_known_to_be_complete() {
         script.lines().for_each(|line| runner.run_line(line));
 
         let state = runner.committed.topic("_schemas").unwrap().partitions.values().next().unwrap();
-        assert_eq!(state.leader, expected.map(NodeId), "{is_managed}, {logs:?}");
+        assert_eq!(state.leader, expected.map(NodeId), "{}", runner.transcript);
     }
 }
 

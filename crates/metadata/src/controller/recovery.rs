@@ -78,6 +78,19 @@ impl ReplicaLog {
             None => other.end == Offset::ZERO,
         }
     }
+
+    /// Like [`Self::contains`], but also true for a log that is many epochs ahead. A report has only the latest epochs,
+    /// so it cannot rule that one out.
+    fn covers(&self, other: &Self) -> bool {
+        let is_far_ahead =
+            self.epochs.len() >= REPORTED_EPOCHS_MAX && self.epochs.last() > other.epochs.first();
+        is_far_ahead || self.contains(other)
+    }
+
+    /// An empty log is no evidence, because it may have been created in place of a deleted one.
+    fn has_intact_records(&self) -> bool {
+        self.condition == LogCondition::Intact && !self.epochs.is_empty()
+    }
 }
 
 pub(super) type PartitionKey = (TopicId, PartitionIndex);
@@ -252,12 +265,10 @@ impl ControllerOperation<'_> {
             if !all_ready {
                 return None;
             }
-            if self.count_doubtful_logs(key, state) < self.min_isr(key.0) {
-                return self.longest_log_covering_unreadable(key, state, false);
-            }
 
             let (committed, _) = self.unreadable_ends(key, state);
-            return self.longest_complete_log(key, state, committed);
+            let complete = self.longest_complete_log(key, state, committed);
+            return complete.or_else(|| self.complete_log_after_quorum_recovery(key, state));
         }
 
         let lost_power = last_leader_log.is_some_and(|it| it.condition == LogCondition::Uncertain);
@@ -273,16 +284,24 @@ impl ControllerOperation<'_> {
         self.longest_log_covering_unreadable(key, state, accepts_loss)
     }
 
-    /// The number of replicas that may have lost records. If that is below the min ISR, another replica still has each
-    /// record that was acknowledged with `acks=all`.
-    fn count_doubtful_logs(&self, key: PartitionKey, state: &PartitionState) -> usize {
-        let is_intact = |node: NodeId| {
-            // An empty log may have been created in place of a deleted one.
-            let log = self.recoveries.reported_log(&self.image, key, state, node);
-            log.is_some_and(|it| it.condition == LogCondition::Intact && !it.epochs.is_empty())
-                && !self.hints.is_restored(key, node)
-        };
-        state.replicas.iter().filter(|node| !is_intact(**node)).count()
+    /// After a quorum recovery, no replica is known to have been eligible. But if fewer than the min ISR may have lost
+    /// records, each acknowledged record is in an intact log, and so in a log that contains them all.
+    fn complete_log_after_quorum_recovery(
+        &self,
+        key: PartitionKey,
+        state: &PartitionState,
+    ) -> Option<RecoveryCandidate> {
+        let not_restored =
+            state.replicas.iter().filter(|node| !self.hints.is_restored(key, **node));
+        let reported = not_restored
+            .filter_map(|node| self.recoveries.reported_log(&self.image, key, state, *node));
+        let intact = Vec::from_iter(reported.filter(|log| log.has_intact_records()));
+
+        let doubtful = state.replicas.len() - intact.len();
+        if !self.image.awaits_replicas_after_recovery(state) || doubtful >= self.min_isr(key.0) {
+            return None;
+        }
+        self.longest_log(key, state, |log| intact.iter().all(|other| log.covers(other)))
     }
 
     /// Whether the replica has reported its log, and its broker is active.
@@ -377,15 +396,10 @@ impl ControllerOperation<'_> {
             .formerly_eligible(key)
             .iter()
             .filter_map(|node| self.recoveries.reported_log(&self.image, key, state, *node));
-        let intact =
-            reported.filter(|it| it.condition == LogCondition::Intact && !it.epochs.is_empty());
+        let intact = reported.filter(|it| it.has_intact_records());
         let complete = intact.filter(|it| committed <= it.end).max_by_key(|it| it.sort_key())?;
 
-        // A report has only the latest epochs, so it cannot rule out a log that is many epochs ahead.
-        let is_far_ahead = |log: &ReplicaLog| {
-            log.epochs.len() >= REPORTED_EPOCHS_MAX && log.epochs.last() > complete.epochs.first()
-        };
-        self.longest_log(key, state, |it| it.contains(complete) || is_far_ahead(it))
+        self.longest_log(key, state, |it| it.covers(complete))
     }
 
     /// The active replica with the longest log that passes `accept`. Ties go to an intact log, then to the first
