@@ -65,7 +65,12 @@ impl RegistryConfig {
 
     /// Whether a topic's overrides set [`Self::MANAGED`].
     pub fn is_managed(overrides: &RawConfigs) -> bool {
-        overrides.get(Self::MANAGED).is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
+        is_set(overrides, Self::MANAGED)
+    }
+
+    /// Whether a topic's overrides set [`Self::RESTORING`].
+    pub fn is_restoring(overrides: &RawConfigs) -> bool {
+        is_set(overrides, Self::RESTORING)
     }
 
     /// A warning if other machines can change schemas without authentication, or send passwords in the clear.
@@ -89,6 +94,10 @@ impl RegistryConfig {
              {SECURITY_LISTENER} selects another"
         ))
     }
+}
+
+fn is_set(overrides: &RawConfigs, name: &str) -> bool {
+    overrides.get(name).is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
 }
 
 fn find_listener<'a>(config: &'a BrokerConfig, name: &str) -> Result<&'a Listener, String> {

@@ -169,5 +169,5 @@ pub(crate) fn is_managed(image: &ClusterImage) -> bool {
 /// Whether `ottla tier restore` has yet to write records to `_schemas`.
 pub(crate) fn is_restoring(image: &ClusterImage) -> bool {
     let overrides = image.config(&ottla_metadata::ConfigResource::topic(crate::TOPIC));
-    overrides.is_some_and(|it| it.contains_key(RegistryConfig::RESTORING))
+    overrides.is_some_and(|it| RegistryConfig::is_restoring(it))
 }

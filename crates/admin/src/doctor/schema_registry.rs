@@ -126,7 +126,8 @@ fn report_status(status: &RegistryStatus, report: &mut Report) {
         report.add_with_advice(CHECK, Verdict::Failed, detail, advice);
     } else if let Some(mode) = status.restrictive_mode() {
         let detail = format!("{url} is in {mode} mode, so clients cannot register schemas");
-        let advice = "Unless that is intended, or an import is running, run `ottla schema mode --set READWRITE`.";
+        let advice = "Unless that is intended, or an import is running, run `ottla schema mode --set READWRITE`, or \
+            `ottla schema mode :.__GLOBAL: --reset`.";
         report.add_with_advice(CHECK, Verdict::Warning, detail, advice);
     } else if status.managed && status.offset == 0 {
         report.add(CHECK, Verdict::Ok, format!("{url} responds, and has no schemas yet"));

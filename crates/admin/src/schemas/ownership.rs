@@ -19,6 +19,8 @@ use crate::{Exit, Failure};
 pub const SCHEMAS_TOPIC: &str = "_schemas";
 
 const MANAGED_CONFIG: &str = "ottla.schema.registry.managed";
+/// The scope from which every context inherits.
+const ALL_CONTEXTS: &str = ":.__GLOBAL:";
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The state of the registry in one Ottla broker.
@@ -32,7 +34,7 @@ pub struct RegistryStatus {
     /// Whether `ottla tier restore` has yet to write records to the topic.
     #[serde(default)]
     pub restoring: bool,
-    /// The global mode; `None` unless the registry is managed and current.
+    /// The mode of the default context, or of all contexts if that restricts more; `None` unless the registry is managed and current.
     #[serde(skip_deserializing)]
     pub mode: Option<String>,
     /// Whether the broker has read the topic to its end.
@@ -75,6 +77,12 @@ pub async fn fetch_status(registry: &RegistryClient) -> Result<RegistryStatus, F
 
     if status.managed && status.current {
         status.mode = fetch_own_mode(registry, &Scope::Global).await?;
+
+        if status.restrictive_mode().is_none() {
+            let inherited =
+                fetch_own_mode(registry, &Scope::Named(ALL_CONTEXTS.to_owned())).await?;
+            status.mode = inherited.or(status.mode);
+        }
     }
     Ok(RegistryStatus { url, ..status })
 }
@@ -107,14 +115,15 @@ pub async fn check_cluster(admin: &Admin, registry: &RegistryClient) -> Result<(
     }
 }
 
-/// Returns what prevents a takeover. `group` is the one in which the old registry's instances elect their leader.
+/// Returns what prevents a takeover. `group` is the one in which the old registry's instances elect their leader;
+/// with `None`, they are not looked for.
 ///
 /// # Errors
 /// Fails if something cannot be checked.
 pub async fn check_takeover(
     admin: &Admin,
     status: &RegistryStatus,
-    group: &str,
+    group: Option<&str>,
 ) -> Result<Vec<String>, Failure> {
     let mut obstacles = status.takeover_obstacles.clone();
     if !status.current {
@@ -136,7 +145,9 @@ pub async fn check_takeover(
         ));
     }
 
-    obstacles.extend(find_running_registry(admin, group).await?);
+    if let Some(group) = group {
+        obstacles.extend(find_running_registry(admin, group).await?);
+    }
     Ok(obstacles)
 }
 
@@ -144,7 +155,10 @@ async fn find_running_registry(admin: &Admin, group: &str) -> Result<Option<Stri
     let members = match admin.describe_group(group).await {
         Ok(description) => description.members,
         Err(error) if is_missing(error.code()) => return Ok(None),
-        Err(error) => return Err(error.into()),
+        Err(error) => {
+            let hint = "The group would show whether another registry runs. If none does, add --skip-group-check.";
+            return Err(Failure::from(error).with_hint(hint));
+        }
     };
 
     Ok(members.first().map(|first| {

@@ -83,7 +83,9 @@ pub async fn register(
     let versions_before = fetch_live_versions(registry, subject).await?;
 
     let query = normalize_query(normalize);
-    let path = format!("{}/versions?{query}", subject_path(subject));
+    // The file is a source, and only its rendering has the GUID that records may refer to.
+    let render = if target.is_some() { "render=true&" } else { "" };
+    let path = format!("{}/versions?{render}{query}", subject_path(subject));
     let mut body = definition.to_request();
     if let Some(ImportTarget { id, version }) = target {
         body.insert("id".to_owned(), id.into());

@@ -87,7 +87,8 @@ enum SchemaCommand {
     Config(ConfigArgs),
     /// Show or set the mode of the registry, a context or a subject
     ///
-    /// For example, `ottla schema mode --set READONLY` stops changes, except to subjects with a mode of their own.
+    /// For example, `ottla schema mode --set READONLY` stops changes in the default context, except to subjects with a
+    /// mode of their own.
     Mode(ModeArgs),
     /// Show the state of an Ottla broker's registry
     ///

@@ -157,6 +157,13 @@ impl<'a> Call<'a> {
         let schema_type = content.schema_type()?;
         let parsed = self.parse(subject, &content, Origin::Stored);
 
+        if self.query.render {
+            let mut draft = self.draft(subject, submission)?;
+            draft.render(parsed.as_ref().map_err(Clone::clone)?);
+            content.text = draft.content.text;
+            content.references = draft.content.references;
+        }
+
         let existing = self.state.schema(names::context_of(subject), id);
         if let Ok(schema) = &parsed {
             let rendered: Arc<str> = schema.render().into();

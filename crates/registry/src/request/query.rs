@@ -35,6 +35,8 @@ pub(crate) struct Query {
     pub(crate) permanent: bool,
     pub(crate) qualifies_references: bool,
     pub(crate) recursive: bool,
+    /// Ottla's own: an imported text must be parsable, and is stored as a registration would store it.
+    pub(crate) render: bool,
     pub(crate) verbose: bool,
     filters_by_association: bool,
     includes_unassociated: bool,
@@ -98,6 +100,7 @@ impl Query {
             "normalize" => self.normalize = is_true,
             "permanent" => self.permanent = is_true,
             "recursive" => self.recursive = is_true,
+            "render" => self.render = is_true,
             "verbose" => self.verbose = is_true,
             _ => {}
         }

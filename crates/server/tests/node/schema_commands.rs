@@ -218,6 +218,14 @@ fn subject_is_registered_checked_compared_and_deleted() -> Result<()> {
             0,
             "version 4 of subject lost, with id 90",
         ),
+        ("register lost - --type avro --id 91", "not JSON", 1, "42201"),
+        ("register lost - --type avro --id 91", r#"{ "type": "float" }"#, 0, "with id 91"),
+        ("show --id 91 --raw", "", 0, r#""float""#),
+        ("register same - --type avro", r#""float""#, 0, "with id 91"),
+        ("delete same --permanent --yes", "", 0, "hard-deleted"),
+        ("mode :.__GLOBAL: --set readonly", "", 0, "READONLY"),
+        ("status", "", 0, "READONLY"),
+        ("mode :.__GLOBAL: --reset", "", 0, "reset"),
         ("mode lost --reset", "", 0, "reset"),
         ("delete lost --permanent --yes", "", 0, "hard-deleted"),
         ("register text -", r#"{"type":"string"}"#, 2, "--type"),
@@ -409,6 +417,8 @@ fn topic_is_handed_back_and_taken_over() -> Result<()> {
     registry.expect("schema take-over --yes --group other", "", 7, "cleanup.policy=delete");
     registry.run("config alter topic _schemas --set cleanup.policy=compact", "");
 
+    registry.expect("schema take-over --yes --skip-group-check", "", 0, "managed by Ottla");
+    registry.run("schema hand-back --yes", "");
     registry.expect("schema take-over --yes --group other", "", 0, "managed by Ottla");
     registry.expect("schema register money -", MONEY, 0, "with id 2");
     registry.expect("doctor", "", 0, "is current and managed by Ottla; 2 subjects");

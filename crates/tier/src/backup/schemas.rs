@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use ottla_record::crc32c;
-use ottla_types::{Offset, TopicId};
+use ottla_types::{Offset, Timestamp, TopicId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -186,9 +186,10 @@ impl SchemasRecord {
         })
     }
 
-    /// The CRC-32C of the line.
-    pub fn checksum(&self) -> u32 {
-        crc32c(&self.encode())
+    /// The CRC-32C of the line and the record's timestamp, which distinguishes it from an equal record that was written
+    /// again.
+    pub fn checksum(&self, timestamp: Timestamp) -> u32 {
+        crc32c(&[self.encode(), timestamp.0.to_be_bytes().to_vec()].concat())
     }
 
     fn decode(line: &[u8]) -> Result<Self, String> {

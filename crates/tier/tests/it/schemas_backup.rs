@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use ottla_tier::{Backup, SchemasBackup, SchemasHeader, SchemasRecord};
-use ottla_types::{Offset, TopicId, Uuid};
+use ottla_types::{Offset, Timestamp, TopicId, Uuid};
 
 const OBJECT: &[u8] = include_bytes!("backup-1.schemas");
 
@@ -15,7 +15,7 @@ fn copy_of_version_1_is_read_and_written() {
     ];
     assert_eq!(copy.records, expected);
     assert_eq!((copy.header.end_offset, copy.header.is_managed), (9, true));
-    assert_eq!(copy.header.last_checksum, Some(expected[1].checksum()));
+    assert_eq!(copy.header.last_checksum, Some(expected[1].checksum(Timestamp(1_798_999_999_000))));
 
     let mut lines = vec![copy.header.encode()];
     lines.extend(copy.records.iter().map(SchemasRecord::encode));

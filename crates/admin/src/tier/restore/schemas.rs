@@ -125,8 +125,7 @@ impl SchemasPlan {
         let is_writable = !RegistryConfig::is_managed(&existing.configs)
             && Some(existing.partitions) == planned.new.partitions;
 
-        let is_unfinished =
-            self.is_managed || existing.configs.contains_key(RegistryConfig::RESTORING);
+        let is_unfinished = self.is_managed || RegistryConfig::is_restoring(&existing.configs);
 
         match self.log.progress(&existing.records, existing.end) {
             Progress::Incomplete if is_writable => return Ok(Some(existing.end)),

@@ -17,6 +17,9 @@ pub(super) struct TakeOverArgs {
     /// Group of the old registry's instances, which must have no members: Confluent's schema.registry.group.id
     #[arg(long, default_value = "schema-registry")]
     group: String,
+    /// Do not look for such instances, as when __consumer_offsets is offline
+    #[arg(long, conflicts_with = "group")]
+    skip_group_check: bool,
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
@@ -42,7 +45,8 @@ pub(super) async fn take_over(
         return terminal.print(&status).map(|()| Exit::Ok);
     }
 
-    let obstacles = check_takeover(admin, &status, &args.group).await?;
+    let group = (!args.skip_group_check).then_some(args.group.as_str());
+    let obstacles = check_takeover(admin, &status, group).await?;
     if !obstacles.is_empty() {
         for obstacle in obstacles {
             terminal.report_failure(&Failure::new(Exit::Conflict, obstacle));
@@ -50,10 +54,12 @@ pub(super) async fn take_over(
         return Err(Failure::new(Exit::Conflict, "cannot take over; nothing was changed"));
     }
 
+    let undetected = match group {
+        Some(group) => format!("a registry outside group {group}, such as Redpanda's,"),
+        None => "a running registry".to_owned(),
+    };
     let warning = format!(
-        "brokers will reject other writers of {SCHEMAS_TOPIC}; a registry outside group {}, such as Redpanda's, is \
-         not detected",
-        args.group
+        "brokers will reject other writers of {SCHEMAS_TOPIC}; {undetected} is not detected"
     );
     let subjects = pluralize(status.subjects, "subject");
     let question = format!("Take over {SCHEMAS_TOPIC}, with {subjects}?");

@@ -24,7 +24,7 @@ const MODES: [&str; 4] = ["READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT"
 
 #[derive(Debug, Args)]
 pub(super) struct ConfigArgs {
-    /// Subject, or a context as :.NAME:; the default is the registry's global config
+    /// Subject, a context as :.NAME:, or :.__GLOBAL: for all contexts; without one, the default context
     #[arg(value_parser = parse_subject)]
     subject: Option<String>,
     /// Set the compatibility level; with BACKWARD, a new schema must read the data of the previous one
@@ -37,7 +37,7 @@ pub(super) struct ConfigArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct ModeArgs {
-    /// Subject, or a context as :.NAME:; the default is the registry's global mode
+    /// Subject, a context as :.NAME:, or :.__GLOBAL: for all contexts; without one, the default context
     #[arg(value_parser = parse_subject)]
     subject: Option<String>,
     /// Set the mode; IMPORT keeps the existing versions, and accepts only schemas that come with an id

@@ -163,6 +163,11 @@ fn restored_registry_has_every_id_and_assigns_none_again() -> Result<()> {
     check_failure("restore", &new.restore("")?, 0, &[])?;
     ensure!(new.contents()? == contents, "{:?}", new.contents()?);
 
+    let metadata_log = new.node.data_dir().join("__cluster_metadata-0/00000000000000000000.log");
+    let was_marked = String::from_utf8_lossy(&std::fs::read(metadata_log)?)
+        .contains("registry.restoring\x05true");
+    ensure!(was_marked, "the restore has not marked the topic");
+
     // As if the command had been interrupted before its last change of the topic.
     new.node.ottla(hand_back, "")?;
     wait_until("the read-only registry", TIMEOUT, || {

@@ -624,7 +624,7 @@ fn topic_that_a_recovery_makes_read_only_again_keeps_its_own_records() -> Result
     let broker = &mut brokers[0];
     let restore = format!("tier restore {} --yes", properties_path(broker));
     broker.ottla(&format!("{restore} --read-only"), "")?;
-    let report = crate::support::run_line(broker.bootstrap(), "doctor", "")?.stdout;
+    let report = run_line(broker.bootstrap(), "doctor", "")?.stdout;
     ensure!(report.contains("these topics reject writes"), "{report}");
 
     let copy = stop_and_back_up(&mut controller)?;

@@ -60,12 +60,12 @@ pub(super) async fn find_loss(
 /// Returns an offset at which the topic has a record that it did not have in the state `stored`.
 async fn find_divergence(client: &Client, stored: &SchemasHeader) -> Result<Option<Offset>, Error> {
     if let Some(expected) = stored.last_checksum
-        && read_last_checksum(client, stored).await?.is_some_and(|found| found != expected)
+        && let Some(found) = read_last_checksum(client, stored).await?
     {
-        return Ok(Some(Offset(stored.end_offset - 1)));
+        return Ok((found != expected).then_some(Offset(stored.end_offset - 1)));
     }
 
-    // Compaction may have removed that record, or a client have written the same one again.
+    // Compaction has removed that record. This evidence is weaker, because it relies on the writers' clocks.
     let Some(max_timestamp) = stored.max_timestamp else { return Ok(None) };
     let newer = OffsetSpec::At(Timestamp(max_timestamp.saturating_add(1)));
     Ok(look_up(client, newer).await?.offset.filter(|offset| offset.0 < stored.end_offset))
@@ -83,7 +83,7 @@ async fn read_last_checksum(client: &Client, state: &SchemasHeader) -> Result<Op
         while consumer.positions().any(|(.., next)| next <= last) {
             if let Some(first) = consumer.poll(POLL_TIMEOUT).await?.into_iter().next() {
                 let record = SchemasRecord::new(first.offset, first.key, first.value);
-                return Ok((record.offset == last).then(|| record.checksum()));
+                return Ok((record.offset == last).then(|| record.checksum(first.timestamp)));
             }
         }
         Ok(None)
