@@ -7,7 +7,7 @@ use axum::http::header;
 use axum::http::request::Parts;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ottla_admin::Exit;
+use ottla_admin::{Exit, Failure};
 use ottla_auth::ScramMechanism;
 use ottla_client::{ClientOptions, Login};
 use ottla_config::ConsoleMode;
@@ -175,7 +175,8 @@ async fn authenticate(console: &Console, credentials: Credentials) -> Result<Ses
             Ok(_) => return Ok(session),
             // Keep an earlier rejection, which says more than an unreachable listener.
             Err(_) if error.failure.exit == Exit::Denied => {}
-            Err(failed) => error = failed.into(),
+            // The hints are about client config files.
+            Err(failed) => error = Failure { hint: None, ..failed.into() }.into(),
         }
     }
     Err(error)

@@ -43,7 +43,7 @@ pub(crate) fn of_registration(error: &ForwardError) -> Option<String> {
 pub(crate) fn of_silent_leader(leader: NodeId) -> String {
     format!(
         "it gets no messages from the metadata quorum leader, node {leader}; check the controller listener's address in \
-         advertised.listeners, and that super.users has the controllers' principal"
+         advertised.listeners, its certificate and users, and that super.users has the controllers' principal"
     )
 }
 

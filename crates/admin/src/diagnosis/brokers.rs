@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_client::PartitionMetadata;
+use ottla_client::{Node, PartitionMetadata};
 use ottla_metadata::controller::BrokerMode;
 use ottla_types::NodeId;
 
@@ -29,6 +29,7 @@ pub(super) fn check(observed: &Observations, causes: &mut Causes) {
     check_unregistered(observed, causes);
 
     let sharing = check_shared_addresses(observed, causes);
+    check_certificates(observed, causes);
     let live = observed.brokers.iter().filter(|it| !it.node.fenced);
 
     for broker in live.filter(|it| !sharing.contains(&it.node.id)) {
@@ -92,12 +93,17 @@ fn check_fenced(observed: &Observations, causes: &mut Causes) {
     for (state, ids) in by_state {
         let subject = format_subject("broker", &ids);
         let (detail, advice) = match state {
-            FencedState::Down => (format!("{subject} down"), advice_for_stopped(observed, &ids)),
+            FencedState::Down => (
+                format!("{subject} down"),
+                format!("{} If it does not start, `ottla doctor --config FILE` on its machine says why.", advice_for_stopped(observed, &ids)),
+            ),
             FencedState::Unresponsive => (
                 format!("{subject} fenced and not responding"),
                 format!(
-                    "If the process is running, it is starting, suspended, cut off or has a hung disk; its log and its \
-                     /readyz say what it waits for. Otherwise: {}",
+                    "Run `ottla doctor --config FILE` on its machine. A running broker does not respond until it has \
+                     joined the cluster, which a wrong controller address, password, certificate, cluster id or \
+                     super.users prevents; its console and /readyz say what it waits for. It may also be suspended, cut \
+                     off or have a hung disk. If it is not running: {}",
                     advice_for_stopped(observed, &ids)
                 ),
             ),
@@ -121,7 +127,11 @@ fn check_fenced(observed: &Observations, causes: &mut Causes) {
 
 /// Applies advice that is worded for one broker to all of `ids`.
 fn for_each(ids: &BTreeSet<NodeId>, advice: &str) -> String {
-    if ids.len() == 1 { advice.to_owned() } else { format!("For each of them: {advice}") }
+    if ids.len() == 1 {
+        advice.to_owned()
+    } else {
+        format!("{advice} This applies to each of them.")
+    }
 }
 
 fn advice_for_stopped(observed: &Observations, ids: &BTreeSet<NodeId>) -> String {
@@ -223,6 +233,31 @@ fn check_shared_addresses(observed: &Observations, causes: &mut Causes) -> BTree
     by_address.into_values().flatten().collect()
 }
 
+/// Finds the live brokers with which the TLS handshake fails.
+fn check_certificates(observed: &Observations, causes: &mut Causes) {
+    const TLS_FAILURE: Problem = Problem { check: check::ADVERTISED_LISTENER, name: "tls_failure" };
+
+    for broker in observed.brokers.iter().filter(|it| !it.node.fenced) {
+        let Contact::Insecure(reason) = &broker.contact else { continue };
+        let Node { id, address, .. } = &broker.node;
+
+        let detail = format!("the TLS handshake with broker {id} at {address} fails: {reason}");
+        let advice = "Its certificate must be valid, be signed by a CA that the clients trust, and name the host in its \
+            advertised.listeners. `ottla doctor --config FILE` on its machine checks that.";
+
+        let ids = BTreeSet::from([*id]);
+        let leaders = if observed.used_inter_broker_listener().is_some() {
+            ids.clone()
+        } else {
+            BTreeSet::new()
+        };
+        causes.add_leader_cause(
+            Finding::new(TLS_FAILURE, Severity::Failed, detail, advice).naming(&ids),
+            leaders,
+        );
+    }
+}
+
 /// Finds an advertised address that is certainly wrong.
 fn check_address(BrokerObservation { node, contact, .. }: &BrokerObservation) -> Option<Finding> {
     let advertises = format!("broker {} advertises {}", node.id, node.address);
@@ -278,7 +313,11 @@ fn describe_failed_attempt(broker: &BrokerObservation) -> Option<String> {
         Contact::Silent => "timed out",
         Contact::Closes => "connection closed",
         Contact::Failed(error) => error,
-        Contact::Responds | Contact::Wildcard | Contact::OtherCluster(_) | Contact::OtherBroker => {
+        Contact::Responds
+        | Contact::Insecure(_)
+        | Contact::Wildcard
+        | Contact::OtherCluster(_)
+        | Contact::OtherBroker => {
             return None;
         }
     };

@@ -1,6 +1,7 @@
 //! The verdict on a cluster, with advice on how it is set up.
 
 use ottla_client::{Admin, ClientError};
+use ottla_net::CallError;
 use serde::Serialize;
 
 use super::advisories::fetch_advisories;
@@ -9,8 +10,8 @@ use super::service::{explain_missing_sasl, explain_protocol_mismatch};
 use super::{Diagnosis, Finding, Severity, Unchecked, Vantage, diagnose, observe};
 use crate::{Exit, Failure};
 
-const STARTING_HINT: &str = "A broker does not respond until it has joined the cluster; on its machine, `ottla doctor \
-    --config FILE` says what it waits for.";
+const STARTING_HINT: &str = "A broker does not respond until it has joined the cluster, which needs a majority of the \
+    controllers; on its machine, `ottla doctor --config FILE` says what it waits for.";
 
 /// The result of [`check_health`].
 #[derive(Debug, Serialize)]
@@ -77,11 +78,27 @@ async fn explain_error(admin: &Admin, error: &ClientError) -> Failure {
         return mismatch;
     }
     if matches!(error, ClientError::Call(_))
+        && !is_silent(error)
         && let Some(missing) = explain_missing_sasl(admin, error).await
     {
         return missing;
     }
 
+    // A listener of another protocol would have responded or closed the connection.
+    if is_silent(error) {
+        return failure.with_hint(STARTING_HINT);
+    }
+
     let hint = format!("{} {STARTING_HINT}", failure.hint.as_deref().unwrap_or_default());
     failure.with_hint(hint.trim_start())
+}
+
+/// Whether every address has accepted the connection, and then not responded.
+fn is_silent(error: &ClientError) -> bool {
+    match error {
+        ClientError::NoBroker { tried } => {
+            !tried.is_empty() && tried.iter().all(|(_, error)| is_silent(error))
+        }
+        other => matches!(other, ClientError::Call(CallError::TimedOut { .. })),
+    }
 }

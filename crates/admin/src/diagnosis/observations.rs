@@ -75,7 +75,7 @@ pub(crate) struct BrokerObservation {
     pub(super) configs: Observed<BTreeMap<String, String>>,
     /// Its log directories.
     pub(crate) directories: Observed<Vec<Directory>>,
-    /// Whether the request for those has timed out.
+    /// Whether the request for those got no response.
     pub(super) have_directories_timed_out: bool,
     /// The problems that an Ottla broker reports itself, as in `/healthz`.
     pub(super) storage_problems: Vec<String>,
@@ -112,7 +112,9 @@ pub(crate) enum Contact {
     OtherBroker,
     /// The address is one that only a listener can use, such as 0.0.0.0.
     Wildcard,
-    /// Any other error, such as that of resolving the name or of the TLS handshake.
+    /// The TLS handshake failed because of a certificate, for this reason.
+    Insecure(String),
+    /// Any other error, such as that of resolving the name.
     Failed(String),
 }
 

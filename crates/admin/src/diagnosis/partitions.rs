@@ -162,11 +162,10 @@ fn advice_for_offline(observed: &Observations, offline: &[&Partition<'_>]) -> St
     let mut candidates = BTreeSet::new();
     let mut possible_candidates = BTreeSet::new();
     let mut without_candidate = Vec::new();
-    let mut has_schemas_without_candidate = false;
 
     for (name, partition) in offline {
         match electable_replicas(observed, &name.topic, partition) {
-            Ok([]) if name.topic == SCHEMAS_TOPIC => has_schemas_without_candidate = true,
+            Ok([]) if name.topic == SCHEMAS_TOPIC => {}
             Ok([]) => without_candidate.push(name.to_string()),
             Ok(replicas) => candidates.extend(replicas),
             Err(_) => possible_candidates.extend(&partition.replicas),
@@ -185,8 +184,8 @@ fn advice_for_offline(observed: &Observations, offline: &[&Partition<'_>]) -> St
         let names = abbreviate_list(&without_candidate);
         advice.push(format!("There is no eligible replica of {names}: {NO_CANDIDATE_ADVICE}"));
     }
-    if has_schemas_without_candidate {
-        advice.push(NO_SCHEMAS_CANDIDATE_ADVICE.to_owned());
+    if offline.iter().any(|(name, _)| name.topic == SCHEMAS_TOPIC) {
+        advice.push(OFFLINE_SCHEMAS_ADVICE.to_owned());
     }
     advice.join(" ")
 }
@@ -218,7 +217,7 @@ const NO_CANDIDATE_ADVICE: &str = "start all brokers that host the replicas, and
     `offline`. Only if those replicas are permanently lost, run `ottla partition elect TOPIC --unclean` to elect the \
     live replica with the longest log; any records missing from that log are lost.";
 
-const NO_SCHEMAS_CANDIDATE_ADVICE: &str = "There is no eligible replica of _schemas: start all brokers that host it. \
+const OFFLINE_SCHEMAS_ADVICE: &str = "For _schemas, start all brokers that host it. \
     If its in-sync replicas are permanently lost, follow \"Lost replicas\" in docs/operate/schema-registry.md; an unclean \
     election alone would let the ids of lost schemas be assigned again.";
 

@@ -83,7 +83,8 @@ pub(crate) fn lags(quorum: &QuorumDescription, replica: &QuorumReplica) -> bool 
 }
 
 fn check_voters(observed: &Observations, quorum: &QuorumDescription, causes: &mut Causes) {
-    let lagging = quorum.voters.iter().filter(|it| lags(quorum, it));
+    let lagging =
+        quorum.voters.iter().filter(|it| lags(quorum, it) || is_only_broker(observed, it.id));
     let ids =
         BTreeSet::from_iter(lagging.map(|it| it.id).filter(|id| !observed.standbys.contains(id)));
     if ids.is_empty() {
@@ -96,7 +97,12 @@ fn check_voters(observed: &Observations, quorum: &QuorumDescription, causes: &mu
         count => count.to_string(),
     };
 
-    let (state, advice) = if ids.iter().all(|id| is_reformatted(quorum, *id)) {
+    let (state, advice) = if ids.iter().all(|id| is_only_broker(observed, *id)) {
+        (
+            "running without the controller role",
+            "Add `controller` to its process.roles, with the controller listener, or run `ottla quorum remove ID`.",
+        )
+    } else if ids.iter().all(|id| is_reformatted(quorum, *id)) {
         (
             "reformatted and cannot vote",
             "Run `ottla quorum remove ID`, then `ottla quorum add FILE`.",
@@ -120,6 +126,14 @@ fn check_voters(observed: &Observations, quorum: &QuorumDescription, causes: &mu
     let voter_causes: Option<Vec<_>> = ids.iter().map(|id| causes.find(&[*id])).collect();
     let cause = voter_causes.and_then(|indexes| indexes.into_iter().min());
     causes.add(cause, finding.naming(&ids));
+}
+
+fn is_only_broker(observed: &Observations, id: NodeId) -> bool {
+    let configs =
+        observed.brokers.iter().find(|it| it.node.id == id).and_then(|it| it.configs.as_ref().ok());
+    configs
+        .and_then(|it| it.get("process.roles"))
+        .is_some_and(|roles| !roles.contains("controller"))
 }
 
 /// Whether a voter's node follows the metadata log with another directory id.

@@ -515,6 +515,24 @@ fn failing_fetches_are_a_cause_unless_the_leader_is_down() {
 }
 
 #[test]
+fn certificate_and_missing_controller_role_are_named() {
+    let wrong_name =
+        |it: &mut Observations| it.lose_contact(3, Contact::Insecure("wrong name".to_owned()));
+    check(3, wrong_name, &["Failed: the TLS handshake with broker 3 at b3:9092 fails: wrong name"]);
+
+    let only_broker = |it: &mut Observations| {
+        it.broker(3)
+            .configs
+            .as_mut()
+            .unwrap()
+            .insert("process.roles".to_owned(), "broker".to_owned());
+    };
+    let expected = format!("Warning: {LAST_VOTER}")
+        .replace("down or lagging", "running without the controller role");
+    check(3, only_broker, &[&expected]);
+}
+
+#[test]
 fn timeout_of_the_log_directories_is_a_finding() {
     let timed_out = |it: &mut Observations| {
         it.broker(3).directories = Err(Gap::unknown("timed out"));

@@ -96,14 +96,22 @@ fn check_cluster_id(
     let topics = pluralize(observed.metadata.topics.len(), "topic");
     report.add("metadata", Verdict::Ok, format!("cluster {id}, {brokers}, {topics}"));
 
-    if let Some(local_id) = local.and_then(|local| local.cluster_id.as_deref())
+    if let Some(local) = local
+        && let Some(local_id) = local.cluster_id.as_deref()
         && local_id != id
     {
+        let advice = if local.listens_on(port) {
+            format!("{} Stop it, or set another port in `listeners`.", describe_port_owner(port))
+        } else {
+            "If this node is to join that cluster, it was formatted with the wrong cluster id. Otherwise, select its own \
+             cluster with -b.".to_owned()
+        };
+
         report.add_with_advice(
             "metadata",
             Verdict::Failed,
             format!("the responding broker belongs to cluster {id}, but the log directories belong to cluster {local_id}"),
-            format!("{} Stop it, or set another port in `listeners`.", describe_port_owner(port)),
+            advice,
         );
     }
 }

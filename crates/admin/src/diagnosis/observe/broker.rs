@@ -64,12 +64,15 @@ pub(super) async fn observe(
 
     // Last, because a hung disk may block it.
     let directories = describe_directories(admin, &broker.node).await;
-    broker.have_directories_timed_out =
-        directories.as_ref().is_err_and(|it| classify(it) == Contact::Silent);
+    // A broker closes the connections that a hung disk blocks.
+    broker.have_directories_timed_out = directories
+        .as_ref()
+        .is_err_and(|it| matches!(classify(it), Contact::Silent | Contact::Closes));
     broker.directories = directories.map_err(|it| Gap::from_error(&it, "Describe on the cluster"));
 
     // The broker may have noticed the problem only since it was asked.
-    let has_error = broker.directories.iter().flatten().any(|it| it.error.is_some());
+    let has_error = broker.have_directories_timed_out
+        || broker.directories.iter().flatten().any(|it| it.error.is_some());
     if has_error && broker.storage_problems.is_empty() && broker.runs_ottla() == Some(true) {
         broker.storage_problems = read_problems(admin, &broker.node).await;
     }
@@ -160,6 +163,12 @@ fn classify(error: &ClientError) -> Contact {
         | ClientError::Call(CallError::TimedOut { .. })
         | ClientError::TimedOut { .. } => Contact::Silent,
         ClientError::Call(CallError::Closed { .. } | CallError::Io { .. }) => Contact::Closes,
+        // A broker that stops during the handshake fails it too.
+        ClientError::Connect(ConnectError::Insecure { reason, .. })
+            if reason.contains("certificate") =>
+        {
+            Contact::Insecure(reason.clone())
+        }
         other => Contact::Failed(format_with_causes(other)),
     }
 }
