@@ -137,6 +137,10 @@ fn parse_result(request: Request, body: &Value) -> Option<Response> {
         Request::Register(subject, schema) => {
             Response::Version(parse_version(subject, body).filter(|it| it.schema == schema)?)
         }
+        // As in Confluent, a subject that the default context lacks is read from another context.
+        Request::ReadVersion(subject, _) if body["subject"].as_str()? != subject => {
+            Response::NotFound
+        }
         Request::ReadVersion(subject, _) => Response::Version(parse_version(subject, body)?),
         Request::ReadId(..) => Response::Schema(parse_schema(body)?),
         Request::Delete(_) => Response::Deleted,
