@@ -83,8 +83,7 @@ pub(crate) fn lags(quorum: &QuorumDescription, replica: &QuorumReplica) -> bool 
 }
 
 fn check_voters(observed: &Observations, quorum: &QuorumDescription, causes: &mut Causes) {
-    let lagging =
-        quorum.voters.iter().filter(|it| lags(quorum, it) || is_only_broker(observed, it.id));
+    let lagging = quorum.voters.iter().filter(|it| lags(quorum, it));
     let ids =
         BTreeSet::from_iter(lagging.map(|it| it.id).filter(|id| !observed.standbys.contains(id)));
     if ids.is_empty() {

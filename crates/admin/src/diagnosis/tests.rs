@@ -521,6 +521,7 @@ fn certificate_and_missing_controller_role_are_named() {
     check(3, wrong_name, &["Failed: the TLS handshake with broker 3 at b3:9092 fails: wrong name"]);
 
     let only_broker = |it: &mut Observations| {
+        it.described_quorum().voters[2] = replica(3, 0);
         it.broker(3)
             .configs
             .as_mut()

@@ -54,6 +54,8 @@ pub struct ImportTarget {
     pub id: i32,
     /// By default, the subject's next version.
     pub version: Option<i32>,
+    /// Whether the text is one that a registry has stored, instead of a source that it would render first.
+    pub is_verbatim: bool,
 }
 
 /// Older registries return no version.
@@ -83,11 +85,11 @@ pub async fn register(
     let versions_before = fetch_live_versions(registry, subject).await?;
 
     let query = normalize_query(normalize);
-    // The file is a source, and only its rendering has the GUID that records may refer to.
-    let render = if target.is_some() { "render=true&" } else { "" };
+    // Records may refer to the GUID, which is a hash of the stored text.
+    let render = if target.is_some_and(|it| !it.is_verbatim) { "render=true&" } else { "" };
     let path = format!("{}/versions?{render}{query}", subject_path(subject));
     let mut body = definition.to_request();
-    if let Some(ImportTarget { id, version }) = target {
+    if let Some(ImportTarget { id, version, .. }) = target {
         body.insert("id".to_owned(), id.into());
         body.extend(version.map(|it| ("version".to_owned(), it.into())));
     }

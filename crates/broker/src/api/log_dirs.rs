@@ -29,7 +29,11 @@ pub(crate) fn describe(
         return Reply::Now(DescribeLogDirsResponse { error_code, ..Default::default() });
     }
 
+    // In this order, because a hung disk blocks the first call until its directory counts as offline. That applies even
+    // if no replica is requested, and is how the diagnosis notices the first seconds of a hang.
+    let described = describe_replicas(replicas, &request);
     let views = replicas.directories.directory_views();
+
     // Before metadata.version 4.3-IV0, the controller does not support cordoned directories.
     let version = node.image.load().metadata_version();
     let reports_cordoned = version.is_some_and(|version| version.supports_cordoned_directories());
@@ -46,7 +50,7 @@ pub(crate) fn describe(
         })
         .collect();
 
-    for ((dir_index, name), mut partitions) in describe_replicas(replicas, &request) {
+    for ((dir_index, name), mut partitions) in described {
         let Some(result) = results.get_mut(dir_index) else { continue };
         // An offline directory lists no replicas.
         if result.error_code == 0 {

@@ -157,14 +157,14 @@ impl<'a> Call<'a> {
         let schema_type = content.schema_type()?;
         let parsed = self.parse(subject, &content, Origin::Stored);
 
-        if self.query.render {
+        let existing = self.state.schema(names::context_of(subject), id);
+        if self.query.render && existing.is_none_or(|it| it.content != content) {
             let mut draft = self.draft(subject, submission)?;
             draft.render(parsed.as_ref().map_err(Clone::clone)?);
             content.text = draft.content.text;
             content.references = draft.content.references;
         }
 
-        let existing = self.state.schema(names::context_of(subject), id);
         if let Ok(schema) = &parsed {
             let rendered: Arc<str> = schema.render().into();
             let is_descriptor = schema_type == SchemaType::Protobuf && is_base64(&content.text);

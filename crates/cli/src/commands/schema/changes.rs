@@ -44,6 +44,9 @@ pub(super) struct RegisterArgs {
     /// With --id, the version instead of the subject's next one
     #[arg(long = "version", value_name = "VERSION", requires = "id", value_parser = clap::value_parser!(i32).range(1..))]
     schema_version: Option<i32>,
+    /// With --id, store the text unchanged and unchecked, so that one which a registry has stored keeps its GUID
+    #[arg(long, requires = "id", conflicts_with = "normalize")]
+    verbatim: bool,
 }
 
 #[derive(Debug, Args)]
@@ -73,9 +76,9 @@ pub(super) async fn register(
     args: RegisterArgs,
     terminal: Terminal,
 ) -> Result<Exit, Failure> {
-    let RegisterArgs { schema, id, schema_version } = args;
+    let RegisterArgs { schema, id, schema_version, verbatim } = args;
     let definition = schema.read_definition()?;
-    let target = id.map(|id| ImportTarget { id, version: schema_version });
+    let target = id.map(|id| ImportTarget { id, version: schema_version, is_verbatim: verbatim });
     let registration =
         schemas::register(registry, &schema.subject, &definition, schema.normalize, target).await?;
 

@@ -43,8 +43,8 @@ pub(super) struct ModeArgs {
     /// Set the mode; IMPORT keeps the existing versions, and accepts only schemas that come with an id
     #[arg(long, value_name = "MODE", ignore_case = true, value_parser = MODES)]
     set: Option<String>,
-    /// Delete the subject's or context's mode, so that it inherits it again
-    #[arg(long, conflicts_with = "set", requires = "subject")]
+    /// Delete its mode, so that it inherits it again
+    #[arg(long, conflicts_with = "set")]
     reset: bool,
 }
 
