@@ -79,14 +79,24 @@ impl Doctor {
         let report = &mut self.report;
         report.brokers = brokers;
 
-        // The other brokers do not know why this node is not ready.
-        if let Some(node) = node
-            && !node.is_among(&admin.client().options().bootstrap).await
-        {
-            readiness::check(None, Some(node), report).await;
+        // The other brokers do not know why this node is not ready. If no broker responds, the check of the bootstrap
+        // addresses asks the node, provided that it is among them.
+        let is_bootstrap = match node {
+            Some(node) => node.is_among(&admin.client().options().bootstrap).await,
+            None => false,
+        };
+        if node.is_some() && !is_bootstrap {
+            readiness::check(None, node, report).await;
         }
 
         if let Some(port) = Box::pin(bootstrap::check(admin, node, report)).await {
+            if is_bootstrap {
+                readiness::check(None, node, report).await;
+            }
+            if let Some(node) = node {
+                node.check_running(report);
+            }
+
             Box::pin(cluster::check(admin, port, node, self.registry.as_ref(), report)).await;
         }
         self.into_report()

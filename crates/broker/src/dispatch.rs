@@ -260,6 +260,9 @@ impl Dispatcher {
         let identity = session.auth_state.lock().valid_identity("a Raft message", now)?;
         let permissions = self.parts.authorization.permissions(identity, "Raft", now);
         if permissions.is_waiting_for_acls() {
+            let obstacle = "it rejects the other controllers' messages, because super.users lacks their principal";
+            self.parts.node.registration.set_obstacle(Some(obstacle.to_owned()));
+
             let principal = &permissions.identity.principal;
             let text = format!(
                 "{principal} sent a Raft message, which only super users may do until this controller has \

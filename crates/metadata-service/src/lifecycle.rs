@@ -357,9 +357,11 @@ impl LifecycleTask {
         let limit = node.config.load().lifecycle.registration_timeout;
         let registered = tokio::time::timeout(limit, self.register()).await.ok();
         if registered.is_none() {
+            let cause =
+                node.registration.obstacle().map(|it| format!(": {it}")).unwrap_or_default();
             node.fatal.send_replace(Some(format!(
                 "unable to register with the controller quorum within {} ms \
-                 (initial.broker.registration.timeout.ms)",
+                 (initial.broker.registration.timeout.ms){cause}",
                 limit.as_millis()
             )));
         }

@@ -32,6 +32,13 @@ pub(crate) fn of_fetch(error: &FetchError) -> Option<String> {
 pub(crate) fn of_registration(error: &ForwardError) -> Option<String> {
     match error {
         ForwardError::TimedOut(last) => of_registration(last.as_deref()?),
+        ForwardError::Client(ClientError::Connect(
+            ConnectError::Refused { .. } | ConnectError::Unresolved { .. } | ConnectError::TimedOut { .. },
+        )) => Some(
+            "it cannot connect to the active controller; unless that has just stopped, check its address in \
+             controller.quorum.voters or its advertised.listeners"
+                .to_owned(),
+        ),
         ForwardError::Client(error) => {
             Some(format!("it cannot register with the controller: {}", of_connection(error)?))
         }

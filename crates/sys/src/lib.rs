@@ -55,8 +55,8 @@ pub use port::{ConnectionOwner, PortHolder, find_connection_owner, port_holder};
 pub use prefix_sync::{is_on_write_through_device, prefix_sync_alignment, sync_prefix};
 pub use priority::lower_thread_priority;
 pub use process::{
-    OpenFiles, ProcessUsage, is_near_open_files_max, mappings_max, open_files, open_files_max,
-    process_usage, raise_open_files_max,
+    BlockedThreads, OpenFiles, ProcessUsage, blocked_threads, is_near_open_files_max, mappings_max,
+    open_files, open_files_max, process_usage, raise_open_files_max,
 };
 pub use random::random_bytes;
 pub use service::{RunningProgram, running_programs, tell_service_manager};

@@ -1,5 +1,6 @@
 //! Process resource usage, from Linux's `/proc`.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
@@ -73,6 +74,38 @@ pub fn open_files(pid: u32) -> io::Result<OpenFiles> {
     let entries = std::fs::read_dir(format!("/proc/{pid}/fd"));
     let open = entries.ok().and_then(|entries| u64::try_from(entries.count()).ok());
     Ok(OpenFiles { open, max: max.parse().ok() })
+}
+
+/// What keeps the threads of a process from running.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BlockedThreads {
+    /// Whether a signal or a debugger has stopped them.
+    pub is_stopped: bool,
+    /// The ids of the threads in uninterruptible sleep, which usually wait for a disk.
+    pub uninterruptible: BTreeSet<u32>,
+}
+
+/// Reads the thread states of any process on this machine.
+///
+/// # Errors
+/// The process does not exist, or `/proc` is not available.
+pub fn blocked_threads(pid: u32) -> io::Result<BlockedThreads> {
+    let mut blocked = BlockedThreads::default();
+
+    for entry in std::fs::read_dir(format!("/proc/{pid}/task"))? {
+        // The thread may have ended since it was listed.
+        let Ok(status) = std::fs::read_to_string(entry?.path().join("status")) else { continue };
+
+        match word_after(&status, "State:") {
+            Some("T" | "t") => blocked.is_stopped = true,
+            Some("D") => blocked
+                .uninterruptible
+                .extend(word_after(&status, "Pid:").and_then(|it| it.parse::<u32>().ok())),
+            _ => {}
+        }
+    }
+    Ok(blocked)
 }
 
 /// This process's open file limit; `None` if unlimited.

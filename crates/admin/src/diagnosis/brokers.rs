@@ -95,7 +95,7 @@ fn check_fenced(observed: &Observations, causes: &mut Causes) {
         let (detail, advice) = match state {
             FencedState::Down => (
                 format!("{subject} down"),
-                format!("{} If it does not start, `ottla doctor --config FILE` on its machine says why.", advice_for_stopped(observed, &ids)),
+                format!("{} If it does not stay up, see the end of its log, and run `ottla doctor --config FILE` on its machine.", advice_for_stopped(observed, &ids)),
             ),
             FencedState::Unresponsive => (
                 format!("{subject} fenced and not responding"),

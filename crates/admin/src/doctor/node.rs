@@ -167,6 +167,17 @@ impl LocalNode {
         protocol.is_some_and(|it| !it.has_tls() && !it.has_sasl())
     }
 
+    /// Warns if the node is stopped. Called when another broker has responded.
+    pub(super) fn check_running(&self, report: &mut Report) {
+        let is_free = |port| matches!(ottla_sys::port_holder(port), Ok(None));
+
+        if self.first_port().is_some_and(|port| port != 0 && is_free(port)) {
+            let advice =
+                "Start it with `ottla server FILE`. If it has exited, the end of its log says why.";
+            report.add_with_advice("node", Verdict::Warning, "the node is not running", advice);
+        }
+    }
+
     /// Reports which processes hold this node's ports. Called when the node did not respond.
     pub(super) fn check_ports(&self, report: &mut Report) {
         let listeners = self.config.listeners.all.iter();

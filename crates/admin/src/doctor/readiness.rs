@@ -12,11 +12,13 @@ use super::{Report, Verdict, endpoint};
 use crate::diagnosis::{GapKind, check};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// Longer than a working disk keeps a thread waiting.
+const BLOCKED_TIME_MIN: Duration = Duration::from_millis(500);
 const RESPONSE_BYTES_MAX: usize = 4096;
 const DEFAULT_HTTP_PORT: u16 = 9404;
 const SERVICE_UNAVAILABLE: u16 = 503;
 
-/// Adds findings and returns true if the node at `address`, or else the `local` one, says that it is not ready.
+/// Adds findings and returns true if the node at `address`, or else the `local` one, is not ready, or is blocked.
 pub(super) async fn check(
     address: Option<&HostPort>,
     local: Option<&LocalNode>,
@@ -24,8 +26,10 @@ pub(super) async fn check(
 ) -> bool {
     let local = local.filter(|node| address.is_none_or(|address| node.listens_on(address.port)));
     let Some(http) = find_http_listener(address, local).await else { return false };
-    let Ok(Some(reason)) = tokio::time::timeout(TIMEOUT, fetch_reason(&http)).await else {
-        return false;
+    let reason = match tokio::time::timeout(TIMEOUT, fetch_reason(&http)).await {
+        Ok(Some(reason)) => reason,
+        Ok(None) => return false,
+        Err(_) => return explain_silence(http.port, report).await,
     };
 
     let finding = report.add(
@@ -40,6 +44,35 @@ pub(super) async fn check(
     if let Some(node) = local {
         report_unreachable_controllers(node, report).await;
     }
+    true
+}
+
+/// Adds a finding and returns true if the threads of the process on `port` show why it does not respond.
+async fn explain_silence(port: u16, report: &mut Report) -> bool {
+    let holder = ottla_sys::port_holder(port).ok().flatten();
+    let Some((pid, _)) = holder.and_then(|it| it.process) else { return false };
+
+    let Ok(first) = ottla_sys::blocked_threads(pid) else { return false };
+    tokio::time::sleep(BLOCKED_TIME_MIN).await;
+    let Ok(second) = ottla_sys::blocked_threads(pid) else { return false };
+
+    let (detail, advice) = if second.is_stopped {
+        (
+            format!("process {pid} is suspended"),
+            format!("Resume it with `kill -CONT {pid}`, or detach its debugger."),
+        )
+    } else if !first.uninterruptible.is_disjoint(&second.uninterruptible) {
+        let advice = "Check the volumes of log.dirs and the kernel log; the node's log names the directory. It recovers \
+            by itself once the disk responds, whereas a restart would block on it.";
+        (
+            format!("process {pid} does not respond, and waits for a disk that seems to be hung"),
+            advice.to_owned(),
+        )
+    } else {
+        return false;
+    };
+
+    report.add_with_advice("node", Verdict::Failed, detail, advice);
     true
 }
 

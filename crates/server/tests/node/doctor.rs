@@ -226,6 +226,24 @@ fn detects_another_cluster_on_the_configured_port() {
 }
 
 #[test]
+fn configured_node_is_examined_although_another_broker_responds() -> anyhow::Result<()> {
+    let other = running_node(NodeOptions::default())?;
+    let http = ottla_testkit::free_address()?;
+    let mut node =
+        running_node(NodeOptions::default().with_property("ottla.http.listener", &http))?;
+
+    let brokers = format!("{},{}", other.bootstrap(), node.bootstrap());
+    let arguments = ["--config", &properties_path(&node), "-b", &brokers, "--timeout", "3"];
+
+    node.process()?.signal(ottla_testkit::Signal::STOP)?;
+    check_doctor("suspended", &arguments, 10, &["is suspended", "kill -CONT"]);
+
+    node.kill9()?;
+    check_doctor("stopped", &arguments, 0, &["the node is not running"]);
+    Ok(())
+}
+
+#[test]
 fn tls_client_is_told_that_the_listener_has_no_tls() {
     let mut node = running_node(NodeOptions::default()).unwrap();
     let client = ["-b", node.bootstrap(), "-X", "security.protocol=SSL", "--timeout", "2"];
