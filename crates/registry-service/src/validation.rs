@@ -1,6 +1,7 @@
 //! Validates produced batches against the schemas of their topic.
 
 mod framing;
+mod prefixes;
 mod records;
 
 use std::sync::Arc;

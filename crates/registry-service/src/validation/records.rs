@@ -6,11 +6,12 @@ use bytes::Bytes;
 use ottla_config::{SchemaValidationConfig, SubjectNameStrategy};
 use ottla_partitions::Rejection;
 use ottla_record::{BatchError, Batches, DecompressLimits, Record, Records, check_crc};
-use ottla_registry::{SchemaCache, SchemaKey, State};
+use ottla_registry::{SchemaCache, SchemaId, SchemaKey, State};
 use ottla_serdes::{Budget, Schema, SchemaType};
 use ottla_types::ErrorCode;
 
 use super::framing::Framed;
+use super::prefixes;
 
 /// A batch is rejected at this many invalid records, without checking the others.
 const REPORTED_RECORDS_MAX: usize = 100;
@@ -105,6 +106,10 @@ pub(super) struct BatchCheck<'a> {
 
 impl BatchCheck<'_> {
     pub(super) fn run(&self, batch: &Bytes, has_timed_out: &dyn Fn() -> bool) -> Verdict {
+        if !self.rules.needs_schemas() && self.has_only_registered_prefixes(batch) {
+            return Verdict::Valid;
+        }
+
         let verdict = match read_records(batch, &self.limits) {
             Ok(records) => self.check_records(records, has_timed_out),
             Err(error) => malformed(&error),
@@ -116,6 +121,19 @@ impl BatchCheck<'_> {
             return Verdict::Malformed(ErrorCode::CorruptMessage.into());
         }
         verdict
+    }
+
+    fn has_only_registered_prefixes(&self, bytes: &Bytes) -> bool {
+        let Some(Ok(batch)) = Batches::new(bytes.clone()).next() else { return false };
+
+        let subject_of = |name| {
+            self.rules.fields.iter().find(|it| it.name == name).map(|it| it.topic_subject.as_str())
+        };
+        let mut keys =
+            PrefixCheck { state: self.state, subject: subject_of("key"), registered: None };
+        let mut values = PrefixCheck { subject: subject_of("value"), ..keys };
+
+        prefixes::all_records(&batch, |key, value| keys.accepts(key) && values.accepts(value))
     }
 
     fn check_records(&self, records: Records, has_timed_out: &dyn Fn() -> bool) -> Verdict {
@@ -150,6 +168,31 @@ impl BatchCheck<'_> {
         }
 
         if errors.is_empty() { Verdict::Valid } else { Verdict::Invalid { count, errors } }
+    }
+}
+
+/// Checks the id prefixes of the keys or the values of a batch.
+struct PrefixCheck<'a> {
+    state: &'a State,
+    /// `None` if they are not validated.
+    subject: Option<&'a str>,
+    /// The last id that was found in the subject.
+    registered: Option<SchemaId>,
+}
+
+impl PrefixCheck<'_> {
+    #[inline]
+    fn accepts(&mut self, data: Option<&[u8]>) -> bool {
+        let (Some(subject), Some(data)) = (self.subject, data) else { return true };
+        let Some(id) = prefixes::schema_id(data) else { return false };
+
+        if self.registered != Some(id)
+            && self.state.find_in_subject(subject, SchemaKey::Id(id)).is_none()
+        {
+            return false;
+        }
+        self.registered = Some(id);
+        true
     }
 }
 
