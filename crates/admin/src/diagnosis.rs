@@ -93,10 +93,13 @@ pub(crate) fn diagnose(observed: &Observations) -> Diagnosis {
 }
 
 impl Diagnosis {
-    /// Whether replicas are out of sync, and `min.insync.replicas` of such a topic is unknown.
+    /// Whether replicas are out of sync, and `min.insync.replicas` of such a topic is unknown, or a disk may be hung.
     pub(crate) fn may_reject_writes(&self) -> bool {
-        self.findings.iter().any(|it| it.problem == "under_replicated")
-            && self.unchecked.iter().any(|it| it.check == check::PARTITIONS)
+        let is_under_replicated = self.findings.iter().any(|it| it.problem == "under_replicated");
+        let lacks_min_isr = self.unchecked.iter().any(|it| it.check == check::PARTITIONS);
+
+        (is_under_replicated && lacks_min_isr)
+            || self.findings.iter().any(storage::is_suspected_hang)
     }
 
     /// Whether a check was made in full, and has no finding.

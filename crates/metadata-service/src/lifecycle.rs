@@ -358,10 +358,12 @@ impl LifecycleTask {
         let registered = tokio::time::timeout(limit, self.register()).await.ok();
         if registered.is_none() {
             let cause =
-                node.registration.obstacle().map(|it| format!(": {it}")).unwrap_or_default();
+                node.registration.obstacle().unwrap_or_else(|| {
+                "no active controller has responded; check that a majority of the voters is running and reachable".to_owned()
+            });
             node.fatal.send_replace(Some(format!(
                 "unable to register with the controller quorum within {} ms \
-                 (initial.broker.registration.timeout.ms){cause}",
+                 (initial.broker.registration.timeout.ms): {cause}",
                 limit.as_millis()
             )));
         }
@@ -372,6 +374,7 @@ impl LifecycleTask {
     pub(crate) async fn register(&self) -> i64 {
         let mut backoff = BACKOFF;
         let mut last_logged = None;
+        let mut has_set_obstacle = false;
         let timeout = self.node.config.load().network.controller_timeout;
         loop {
             match self.try_to_register(timeout).await {
@@ -382,6 +385,7 @@ impl LifecycleTask {
                         rejection_reason(code)
                     );
                     self.node.registration.set_obstacle(Some(obstacle));
+                    has_set_obstacle = true;
 
                     // Log only when the error code changes. After a crash, the first attempts are expected to fail,
                     // until the controller has noticed it.
@@ -396,8 +400,11 @@ impl LifecycleTask {
                 Err(error) => {
                     tracing::debug!(%error, "broker registration failed; retrying");
 
-                    if let Some(obstacle) = crate::startup_obstacle::of_registration(&error) {
-                        self.node.registration.set_obstacle(Some(obstacle));
+                    // Clear the obstacle only if an earlier attempt has set it.
+                    let obstacle = crate::startup_obstacle::of_registration(&error);
+                    if obstacle.is_some() || has_set_obstacle {
+                        has_set_obstacle = obstacle.is_some();
+                        self.node.registration.set_obstacle(obstacle);
                     }
                 }
             }

@@ -136,6 +136,11 @@ fn check_timeout(broker: &BrokerObservation) -> Option<Finding> {
         .then(|| Finding::new(STORAGE_PROBLEM, Severity::Warning, detail, advice))
 }
 
+/// Whether this is the finding of [`check_timeout`].
+pub(super) fn is_suspected_hang(finding: &Finding) -> bool {
+    finding.problem == STORAGE_PROBLEM.name && finding.severity == Severity::Warning
+}
+
 fn check_reported_problems(broker: &BrokerObservation) -> Option<Finding> {
     if broker.storage_problems.is_empty() {
         return check_timeout(broker);

@@ -542,6 +542,10 @@ fn timeout_of_the_log_directories_is_a_finding() {
 
     let warning = "Warning: broker 3 does not describe its log directories in time";
     check(3, timed_out, &[warning, "Unknown: log directories"]);
+
+    let mut observed = Observations::of_brokers(3);
+    timed_out(&mut observed);
+    assert!(diagnose(&observed).may_reject_writes());
 }
 
 #[test]

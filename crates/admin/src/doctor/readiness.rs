@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use ottla_client::HostPort;
 use ottla_net::HttpConnection;
+use ottla_sys::BlockedThreads;
 
 use super::node::LocalNode;
 use super::{Report, Verdict, endpoint};
@@ -25,11 +26,18 @@ pub(super) async fn check(
     report: &mut Report,
 ) -> bool {
     let local = local.filter(|node| address.is_none_or(|address| node.listens_on(address.port)));
-    let Some(http) = find_http_listener(address, local).await else { return false };
+    let Some(http) = find_http_listener(address, local).await else {
+        return local
+            .and_then(LocalNode::first_port)
+            .is_some_and(|port| report_suspension(port, report));
+    };
     let reason = match tokio::time::timeout(TIMEOUT, fetch_reason(&http)).await {
         Ok(Some(reason)) => reason,
         Ok(None) => return false,
-        Err(_) => return explain_silence(http.port, report).await,
+        Err(_) => {
+            return report_suspension(http.port, report)
+                || report_hung_disk(http.port, report).await;
+        }
     };
 
     let finding = report.add(
@@ -47,33 +55,37 @@ pub(super) async fn check(
     true
 }
 
-/// Adds a finding and returns true if the threads of the process on `port` show why it does not respond.
-async fn explain_silence(port: u16, report: &mut Report) -> bool {
-    let holder = ottla_sys::port_holder(port).ok().flatten();
-    let Some((pid, _)) = holder.and_then(|it| it.process) else { return false };
+/// Adds a finding and returns true if the process on `port` is suspended.
+fn report_suspension(port: u16, report: &mut Report) -> bool {
+    let Some((pid, _)) = read_threads(port).filter(|(_, it)| it.is_stopped) else { return false };
 
-    let Ok(first) = ottla_sys::blocked_threads(pid) else { return false };
+    let advice = format!("Resume it with `kill -CONT {pid}`, or detach its debugger.");
+    report.add_with_advice("node", Verdict::Failed, format!("process {pid} is suspended"), advice);
+    true
+}
+
+/// Likewise if it stays blocked by a disk. Call it only for a process that does not respond.
+async fn report_hung_disk(port: u16, report: &mut Report) -> bool {
+    let Some((pid, first)) = read_threads(port) else { return false };
     tokio::time::sleep(BLOCKED_TIME_MIN).await;
-    let Ok(second) = ottla_sys::blocked_threads(pid) else { return false };
-
-    let (detail, advice) = if second.is_stopped {
-        (
-            format!("process {pid} is suspended"),
-            format!("Resume it with `kill -CONT {pid}`, or detach its debugger."),
-        )
-    } else if !first.uninterruptible.is_disjoint(&second.uninterruptible) {
-        let advice = "Check the volumes of log.dirs and the kernel log; the node's log names the directory. It recovers \
-            by itself once the disk responds, whereas a restart would block on it.";
-        (
-            format!("process {pid} does not respond, and waits for a disk that seems to be hung"),
-            advice.to_owned(),
-        )
-    } else {
+    if read_threads(port)
+        .is_none_or(|(_, it)| it.uninterruptible.is_disjoint(&first.uninterruptible))
+    {
         return false;
-    };
+    }
 
+    let detail =
+        format!("process {pid} does not respond, and waits for a disk that seems to be hung");
+    let advice = "Check the volumes of log.dirs and the kernel log; the node's log names the directory. It recovers by \
+        itself once the disk responds, whereas a restart would block on it.";
     report.add_with_advice("node", Verdict::Failed, detail, advice);
     true
+}
+
+/// The id and the threads of the process on `port`, if this user may identify it.
+fn read_threads(port: u16) -> Option<(u32, BlockedThreads)> {
+    let (pid, _) = ottla_sys::port_holder(port).ok()??.process?;
+    Some((pid, ottla_sys::blocked_threads(pid).ok()?))
 }
 
 /// The HTTP listener of the process that listens at `address`.

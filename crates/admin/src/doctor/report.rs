@@ -14,7 +14,7 @@ pub struct Report {
     pub brokers: String,
     /// Whether no check has failed, and `may_reject_writes` is false.
     pub healthy: bool,
-    /// Whether replicas are out of sync, and it is not known if that makes writes fail.
+    /// Whether replicas are out of sync or a disk does not respond, and it is not known if that makes writes fail.
     pub may_reject_writes: bool,
     /// In the order of the checks.
     pub findings: Vec<Finding>,

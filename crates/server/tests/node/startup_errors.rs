@@ -133,6 +133,6 @@ fn broker_without_a_reachable_controller_exits() {
     let mut arguments = vec!["server", &file];
     arguments.extend(overrides.iter().flatten().map(String::as_str));
     let result = run_ottla(&arguments).unwrap();
-    let expected = ["unable to register with the controller quorum within 500 ms"];
+    let expected = ["unable to register with the controller quorum within 500 ms", "voters"];
     check_failure("broker without a controller", &result, 1, &expected).unwrap();
 }
