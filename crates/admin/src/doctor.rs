@@ -98,6 +98,13 @@ impl Doctor {
             }
 
             Box::pin(cluster::check(admin, port, node, self.registry.as_ref(), report)).await;
+
+            // A finding about the node itself already covers its controllers.
+            if let Some(node) = node
+                && report.findings.iter().all(|it| it.check != "node")
+            {
+                controllers::check_voters(node, report).await;
+            }
         }
         self.into_report()
     }

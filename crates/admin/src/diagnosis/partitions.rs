@@ -13,6 +13,9 @@ use crate::partitions::is_healthy;
 use crate::schemas::SCHEMAS_TOPIC;
 use crate::text::abbreviate_list;
 
+pub(super) const THROTTLE_KEYS: [&str; 2] =
+    ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
+
 type Partition<'a> = (TopicPartition, &'a PartitionMetadata);
 
 pub(super) fn check(observed: &Observations, causes: &mut Causes) {
@@ -22,7 +25,7 @@ pub(super) fn check(observed: &Observations, causes: &mut Causes) {
         let findings = [
             check_offline(observed, &partitions),
             check_under_min_isr(observed, &partitions),
-            check_under_replicated(&partitions, causes),
+            check_under_replicated(observed, &partitions, causes),
         ];
 
         for finding in findings.into_iter().flatten() {
@@ -243,7 +246,11 @@ fn check_under_min_isr(observed: &Observations, partitions: &[Partition<'_>]) ->
     Some(finding.affecting(under))
 }
 
-fn check_under_replicated(partitions: &[Partition<'_>], causes: &Causes) -> Option<Finding> {
+fn check_under_replicated(
+    observed: &Observations,
+    partitions: &[Partition<'_>],
+    causes: &Causes,
+) -> Option<Finding> {
     let under = Vec::from_iter(partitions.iter().filter(|(_, it)| it.leader.is_some()));
     if under.is_empty() {
         return None;
@@ -263,12 +270,33 @@ fn check_under_replicated(partitions: &[Partition<'_>], causes: &Causes) -> Opti
         Severity::Warning,
         format!("{} with out-of-sync replicas", pluralize(under.len(), "partition")),
         format!(
-            "Check {}. A broker catches up by itself after a restart; otherwise see its log, and check that it and \
+            "{}Check {}. A broker catches up by itself after a restart; otherwise see its log, and check that it and \
              the other brokers can reach each other. `ottla partition list --unhealthy` shows the replicas.",
+            advice_for_throttles(observed).unwrap_or_default(),
             format_nodes("broker", &suspects)
         ),
     );
     Some(finding.affecting(under.iter().map(|(name, _)| name)))
+}
+
+/// A sentence and a space, if a throttle is set although no reassignment needs it.
+fn advice_for_throttles(observed: &Observations) -> Option<String> {
+    let is_limit = |text: &String| text.parse().is_ok_and(|rate: i64| rate < i64::MAX);
+    let throttled = observed.brokers.iter().filter(|broker| {
+        broker
+            .configs
+            .iter()
+            .any(|configs| THROTTLE_KEYS.iter().any(|key| configs.get(*key).is_some_and(is_limit)))
+    });
+    let ids = BTreeSet::from_iter(throttled.map(|it| it.node.id));
+
+    (!ids.is_empty() && observed.reassignments.as_ref().is_ok_and(BTreeMap::is_empty)).then(|| {
+        format!(
+            "A replication throttle is set on {}, and may keep them from catching up; `ottla partition throttle none` \
+             removes it. ",
+            format_nodes("broker", &ids)
+        )
+    })
 }
 
 /// Finds reassignments that cannot complete because a target broker is down.

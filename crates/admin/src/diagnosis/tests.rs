@@ -534,6 +534,17 @@ fn certificate_and_missing_controller_role_are_named() {
 }
 
 #[test]
+fn leftover_throttle_is_named_for_out_of_sync_replicas() {
+    for (rate, is_named) in [("1000", true), ("9223372036854775807", false)] {
+        let throttled = |it: &mut Observations| {
+            it.add_topic("t", &[1, 2, 3], &[1, 2]);
+            it.set_config("leader.replication.throttled.rate", rate);
+        };
+        assert_eq!(advice(throttled, "under_replicated").contains("throttle none"), is_named);
+    }
+}
+
+#[test]
 fn timeout_of_the_log_directories_is_a_finding() {
     let timed_out = |it: &mut Observations| {
         it.broker(3).directories = Err(Gap::unknown("timed out"));

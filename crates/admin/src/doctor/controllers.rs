@@ -7,7 +7,7 @@ use ottla_client::{Admin, Client, ClientError, ClientOptions, HostPort};
 use ottla_types::ErrorCode;
 
 use super::node::LocalNode;
-use super::{Report, Verdict, endpoint};
+use super::{Finding, Report, Verdict, endpoint};
 use crate::diagnosis::check;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -48,6 +48,37 @@ pub(super) async fn check(node: &LocalNode, report: &mut Report) {
             Some(Err(_)) | None => {}
         }
     }
+}
+
+/// Warns of the static voters that this machine cannot connect to. Followers do not contact each other, so a wrong address
+/// would otherwise show only at the next election.
+pub(super) async fn check_voters(node: &LocalNode, report: &mut Report) {
+    if node.has_static_voters() {
+        report_unreachable(node, report).await;
+    }
+}
+
+/// Adds a finding, and returns it, if a controller in the config accepts no connection.
+pub(super) async fn report_unreachable<'a>(
+    node: &LocalNode,
+    report: &'a mut Report,
+) -> Option<&'a mut Finding> {
+    let addresses = node.controller_addresses();
+    let streams = join_all(addresses.iter().map(endpoint::connect)).await;
+
+    let unreachable = addresses.iter().zip(streams).filter(|(_, stream)| stream.is_none());
+    let unreachable = Vec::from_iter(unreachable.map(|(address, _)| address.to_string()));
+    if unreachable.is_empty() {
+        return None;
+    }
+
+    let detail = format!("no controller accepts connections at {}", unreachable.join(", "));
+    let finding = report.add(check::QUORUM, Verdict::Warning, detail);
+    finding.advice = Some(format!(
+        "Start them, or correct {}. The quorum needs a majority of its voters.",
+        node.controllers_key()
+    ));
+    Some(finding)
 }
 
 /// `None` if the address is the node's own, or nothing responds there.

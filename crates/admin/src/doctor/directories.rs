@@ -136,15 +136,24 @@ fn check_meta_properties(
     report: &mut Report,
 ) -> Option<String> {
     let path = dir.display();
-    let Ok(text) = ottla_cli_support::read_properties(&dir.join("meta.properties")) else {
-        let detail = format!("{path} is not formatted");
-        report.add_with_advice(
-            CHECK,
-            Verdict::Failed,
-            detail,
-            unformatted_dir_advice(config, file),
-        );
-        return None;
+    let text = match ottla_cli_support::read_properties(&dir.join("meta.properties")) {
+        Ok(text) => text,
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            let advice = unformatted_dir_advice(config, file);
+            report.add_with_advice(
+                CHECK,
+                Verdict::Failed,
+                format!("{path} is not formatted"),
+                advice,
+            );
+            return None;
+        }
+        Err(error) => {
+            let detail = format!("failed to read {path}/meta.properties: {error}");
+            let advice = "Check its permissions, the disk and the kernel log. Do not format the directory: it may have data.";
+            report.add_with_advice(CHECK, Verdict::Failed, detail, advice);
+            return None;
+        }
     };
 
     let entries = properties::parse(&text).unwrap_or_default();

@@ -150,6 +150,10 @@ impl LocalNode {
         quorum.voters.iter().map(|voter| voter.address.clone()).collect()
     }
 
+    pub(super) fn has_static_voters(&self) -> bool {
+        !self.config.quorum.voters.is_empty()
+    }
+
     /// The config that has those addresses.
     pub(super) fn controllers_key(&self) -> &'static str {
         if self.config.quorum.voters.is_empty() {

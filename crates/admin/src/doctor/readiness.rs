@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
 use ottla_client::HostPort;
 use ottla_net::HttpConnection;
 use ottla_sys::BlockedThreads;
 
 use super::node::LocalNode;
-use super::{Report, Verdict, endpoint};
-use crate::diagnosis::{GapKind, check};
+use super::{Report, Verdict, controllers, endpoint};
+use crate::diagnosis::GapKind;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Longer than a working disk keeps a thread waiting.
@@ -49,8 +48,10 @@ pub(super) async fn check(
     finding.advice =
         Some("It serves clients as soon as that is resolved. Its log has the details.".to_owned());
 
-    if let Some(node) = local {
-        report_unreachable_controllers(node, report).await;
+    if let Some(node) = local
+        && let Some(finding) = controllers::report_unreachable(node, report).await
+    {
+        finding.is_symptom = true;
     }
     true
 }
@@ -126,23 +127,4 @@ async fn fetch_reason(http: &HostPort) -> Option<String> {
 
     let body = response.body(RESPONSE_BYTES_MAX).await.ok()?;
     String::from_utf8_lossy(&body).lines().last().map(str::to_owned)
-}
-
-async fn report_unreachable_controllers(node: &LocalNode, report: &mut Report) {
-    let addresses = node.controller_addresses();
-    let streams = join_all(addresses.iter().map(endpoint::connect)).await;
-
-    let unreachable = addresses.iter().zip(streams).filter(|(_, stream)| stream.is_none());
-    let unreachable = Vec::from_iter(unreachable.map(|(address, _)| address.to_string()));
-    if unreachable.is_empty() {
-        return;
-    }
-
-    let detail = format!("no controller accepts connections at {}", unreachable.join(", "));
-    let finding = report.add(check::QUORUM, Verdict::Warning, detail);
-    finding.is_symptom = true;
-    finding.advice = Some(format!(
-        "Start them, or correct {}. The quorum needs a majority of its voters.",
-        node.controllers_key()
-    ));
 }

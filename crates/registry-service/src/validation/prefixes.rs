@@ -1,6 +1,6 @@
 //! A fast check of the usual batch: uncompressed, and with the schema ids at the start of its keys or values.
 //!
-//! It only accepts. Whatever is unusual or invalid is left to the general check, which takes ten times as long for each
+//! It only accepts. Whatever is unusual or invalid is left to the general check, which takes several times as long for each
 //! record.
 
 use ottla_record::{Batch, Compression};

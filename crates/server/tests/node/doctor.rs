@@ -235,6 +235,24 @@ fn configured_node_is_examined_although_another_broker_responds() -> anyhow::Res
     let brokers = format!("{},{}", other.bootstrap(), node.bootstrap());
     let arguments = ["--config", &properties_path(&node), "-b", &brokers, "--timeout", "3"];
 
+    let voters = format!("controller.quorum.voters=1@{}", ottla_testkit::free_address()?);
+    let with_typo = [
+        &arguments[..],
+        &["--override", &voters, "--override", "controller.quorum.bootstrap.servers="],
+    ]
+    .concat();
+    check_doctor("a wrong voter", &with_typo, 0, &["no controller accepts connections at"]);
+
+    let unreadable = TempDir::new("unreadable")?;
+    std::fs::create_dir(unreadable.path().join("meta.properties"))?;
+    let dirs = format!("log.dirs={}", unreadable.path().display());
+    check_doctor(
+        "a read error",
+        &[&arguments[..], &["--override", &dirs]].concat(),
+        10,
+        &["Do not format"],
+    );
+
     node.process()?.signal(ottla_testkit::Signal::STOP)?;
     check_doctor("suspended", &arguments, 10, &["is suspended", "kill -CONT"]);
 

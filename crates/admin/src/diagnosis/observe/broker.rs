@@ -19,6 +19,7 @@ use crate::cluster::nodes::SOFTWARE_KEYS;
 use crate::diagnosis::internal_topics::DEFAULT_REPLICAS_KEY;
 use crate::diagnosis::listeners::is_wildcard;
 use crate::diagnosis::observations::{BrokerObservation, Directory};
+use crate::diagnosis::partitions::THROTTLE_KEYS;
 use crate::diagnosis::{Contact, Gap, internal_topics};
 
 /// How long a live broker may take for each request.
@@ -37,8 +38,11 @@ pub(super) async fn observe(
         return broker;
     }
 
-    let keys =
-        SOFTWARE_KEYS.into_iter().chain(["process.roles"]).chain(internal_topics::config_keys());
+    let keys = SOFTWARE_KEYS
+        .into_iter()
+        .chain(["process.roles"])
+        .chain(THROTTLE_KEYS)
+        .chain(internal_topics::config_keys());
     let configs = describe_configs(admin, &broker.node, &Vec::from_iter(keys)).await;
 
     // A broker describes only its own configs.
