@@ -2,8 +2,8 @@
 //!
 //! Without an argument it runs the criterion benchmarks of individual layers. `compare` measures Ottla against Apache
 //! Kafka, `log` the segment log in isolation, `overload` a node beyond its capacity, `scale` how costs grow with the
-//! size of a cluster, `cores` how throughput grows with the worker threads, and `tiering` tiered storage.
-//! Raw data is written to benches/runs.
+//! size of a cluster, `cores` how throughput grows with the worker threads, `tiering` tiered storage, and `registry` the
+//! schema registry. Raw data is written to benches/runs.
 
 mod capped_volume;
 mod cleanup;
@@ -22,6 +22,7 @@ mod log;
 mod overload;
 mod producers;
 mod raw_data;
+mod registry;
 mod results;
 mod scale;
 mod scenarios;
@@ -54,6 +55,8 @@ enum Benchmark {
     Cores(cores::Arguments),
     /// Compare tiered storage with Kafka and Aiven's plugin, on a store with the latency of S3.
     Tiering(tiering::Arguments),
+    /// Measure the startup of a large schema registry, and the CPU time of schema validation.
+    Registry,
 }
 
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
@@ -68,6 +71,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         Some(Benchmark::Log(arguments)) => log::run(&workspace, arguments),
         Some(Benchmark::Scale(arguments)) => scale::run(&workspace, arguments),
         Some(Benchmark::Tiering(arguments)) => tiering::run(&workspace, arguments),
+        Some(Benchmark::Registry) => registry::run(&workspace),
         Some(Benchmark::Cores(arguments)) => cores::run(&workspace, arguments),
     }
 }
