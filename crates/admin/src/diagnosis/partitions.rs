@@ -292,8 +292,8 @@ fn advice_for_throttles(observed: &Observations) -> Option<String> {
 
     (!ids.is_empty() && observed.reassignments.as_ref().is_ok_and(BTreeMap::is_empty)).then(|| {
         format!(
-            "A replication throttle is set on {}, and may keep them from catching up; `ottla partition throttle none` \
-             removes it. ",
+            "A replication throttle is set on {}. If it applies to these replicas, it may keep them from catching up; \
+             `ottla partition throttle none` ends that. ",
             format_nodes("broker", &ids)
         )
     })

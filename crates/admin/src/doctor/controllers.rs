@@ -12,7 +12,7 @@ use crate::diagnosis::check;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Adds a finding if the addresses lead to brokers or to another cluster, and none to a controller of the node's own.
+/// Adds a finding if an address leads to a broker or to another cluster. Of bootstrap servers, one right one is enough.
 pub(super) async fn check(node: &LocalNode, report: &mut Report) {
     // Other protocols need the node's own credentials. A running node reports such errors itself.
     if !node.has_plaintext_controllers() {
@@ -24,28 +24,31 @@ pub(super) async fn check(node: &LocalNode, report: &mut Report) {
     let responses = join_all(addresses.iter().map(|it| ask_cluster_id(node, it))).await;
     let reaches_own_cluster =
         responses.iter().any(|response| matches!(response, Some(Ok(id)) if id == own_id));
-    if reaches_own_cluster {
+    if reaches_own_cluster && !node.has_static_voters() {
         return;
     }
+
+    // With another controller to follow, a wrong voter shows only at the next election.
+    let verdict = if reaches_own_cluster { Verdict::Warning } else { Verdict::Failed };
 
     let key = node.controllers_key();
     for (address, response) in addresses.iter().zip(responses) {
         match response {
-            Some(Ok(id)) => {
+            Some(Ok(id)) if id != *own_id => {
                 let detail = format!(
                     "the log directories belong to cluster {own_id}, but the controller at {address} to cluster {id}"
                 );
                 let advice = format!(
                     "Correct {key} or log.dirs. If this node is new, empty its directories and format them with {id}."
                 );
-                return report.add_with_advice(check::QUORUM, Verdict::Failed, detail, advice);
+                return report.add_with_advice(check::QUORUM, verdict, detail, advice);
             }
             Some(Err(error)) if error.code() == Some(ErrorCode::MismatchedEndpointType) => {
                 let detail = format!("{address} in {key} is a broker listener");
                 let advice = "Use the ports of the controller listeners.";
-                return report.add_with_advice(check::QUORUM, Verdict::Failed, detail, advice);
+                return report.add_with_advice(check::QUORUM, verdict, detail, advice);
             }
-            Some(Err(_)) | None => {}
+            Some(_) | None => {}
         }
     }
 }

@@ -45,7 +45,8 @@ fn check_directory(
     report: &mut Report,
 ) -> Option<String> {
     let dir = Path::new(path);
-    if !dir.exists() {
+    // After any other error, the read of `meta.properties` reports it.
+    if dir.try_exists().is_ok_and(|exists| !exists) {
         let detail = format!("{path} does not exist");
         report.add_with_advice(
             CHECK,
@@ -55,7 +56,7 @@ fn check_directory(
         );
         return None;
     }
-    if !dir.is_dir() {
+    if dir.metadata().is_ok_and(|it| !it.is_dir()) {
         let advice = "The path is a file: fix log.dirs.";
         report.add_with_advice(
             CHECK,
