@@ -109,8 +109,21 @@ impl BatchBuilder {
         self
     }
 
+    /// Extends the batch's offset range to `delta`, for records with gaps between their offsets.
+    #[must_use]
+    pub(crate) fn last_offset_delta(mut self, delta: u32) -> Self {
+        self.header.last_offset_delta = delta;
+        self
+    }
+
     /// Adds a record.
     pub fn push(&mut self, record: &NewRecord<'_>) {
+        self.push_at(self.count, record);
+    }
+
+    /// Adds a record at `offset_delta`, which must increase and stay within [`Self::last_offset_delta`].
+    #[inline]
+    pub(crate) fn push_at(&mut self, offset_delta: u32, record: &NewRecord<'_>) {
         if self.count == 0 {
             self.header.base_timestamp = record.timestamp;
         }
@@ -118,7 +131,7 @@ impl BatchBuilder {
             self.header.max_timestamp = self.header.max_timestamp.max(record.timestamp);
         }
         let delta = record.timestamp.0.wrapping_sub(self.header.base_timestamp.0);
-        record.write(self.count, delta, &mut self.buffer);
+        record.write(offset_delta, delta, &mut self.buffer);
         self.count = self.count.saturating_add(1);
     }
 
@@ -150,7 +163,7 @@ impl BatchBuilder {
             return Err(BuildError::TooManyRecords);
         }
         self.header.record_count = self.count;
-        self.header.last_offset_delta = self.count - 1;
+        self.header.last_offset_delta = self.header.last_offset_delta.max(self.count - 1);
         let Buffer(mut bytes) = self.buffer;
         let (header_slot, body) = bytes.split_at_mut(HEADER_LEN);
         if self.settings.codec != Compression::None {

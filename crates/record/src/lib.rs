@@ -4,8 +4,8 @@
 //! [`check_records`] validate a client's batch, and [`Patch`] holds the header changes that a leader makes on append.
 //! No input causes a panic, and decompression is limited by [`DecompressLimits`].
 //!
-//! This crate does no I/O. Formats before version 2 are detected ([`BatchError::Legacy`]) but not supported, as in
-//! Kafka since 4.0 (KIP-724).
+//! This crate does no I/O. The batch parser rejects formats 0 and 1 ([`BatchError::Legacy`]), as Kafka brokers do on
+//! produce since 4.0 (KIP-724); [`convert_legacy_entry`] converts them to format 2.
 
 #![doc = include_str!("../README.md")]
 
@@ -20,6 +20,7 @@ mod control;
 mod deprecated;
 mod error;
 mod header;
+mod legacy;
 mod marker;
 mod patch;
 mod record;
@@ -38,6 +39,7 @@ pub use control::ControlType;
 pub use deprecated::*;
 pub use error::{BatchError, BatchErrorCategory, BuildError};
 pub use header::{Attributes, BatchHeader, Compression, TimestampType, batch_len};
+pub use legacy::{LegacyError, convert_legacy_entry};
 pub use marker::TransactionMarker;
 pub use patch::Patch;
 pub use record::{NewRecord, Record, RecordHeader, Records};

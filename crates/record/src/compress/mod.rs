@@ -14,6 +14,8 @@ use bytes::Bytes;
 use crate::error::{BatchError, BuildError};
 use crate::header::Compression;
 
+pub(crate) use lz4::repair_header_checksum as repair_lz4_header_checksum;
+
 /// Limits on the decompressed size of a batch.
 ///
 /// A small input can decompress to a huge output (zstd: 32,000 to 1), so both the size and the compression ratio are
