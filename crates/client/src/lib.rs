@@ -50,6 +50,8 @@ pub use consumer::{
 pub use deprecated::*;
 pub use error::{BrokerError, ClientError, hint};
 pub use group::{GroupConsumer, GroupOptions, GroupPosition, GroupProtocol, RebalanceEvent};
+#[cfg(feature = "msk-iam")]
+pub use login::MskIamLogin;
 pub use login::{KerberosLogin, Login, LoginError};
 pub use metadata::{ClusterMetadata, PartitionMetadata, TopicMetadata};
 pub use ottla_types::{HostPort, InvalidAddress};

@@ -1,6 +1,8 @@
 //! Client-side SASL authentication.
 
 mod kerberos;
+#[cfg(feature = "msk-iam")]
+mod msk_iam;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,6 +21,12 @@ use crate::error::{BrokerError, ClientError};
 use crate::tokens::{AccessTokens, SettingLookup, now};
 
 pub use kerberos::KerberosLogin;
+#[cfg(feature = "msk-iam")]
+pub use msk_iam::MskIamLogin;
+
+const MSK_IAM_MECHANISM: &str = "AWS_MSK_IAM";
+const LOGIN_HANDLER_KEY: &str = "sasl.login.callback.handler.class";
+const CLIENT_HANDLER_KEY: &str = "sasl.client.callback.handler.class";
 
 /// A SASL mechanism with the client's credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,6 +56,16 @@ pub enum Login {
     Kerberos(KerberosLogin),
     /// OAUTHBEARER with tokens from an identity provider.
     Tokens(AccessTokens),
+    /// AWS_MSK_IAM or OAUTHBEARER, with a request that is signed with AWS credentials.
+    #[cfg(feature = "msk-iam")]
+    MskIam(MskIamLogin),
+}
+
+/// The SASL mechanism that carries IAM authentication with Amazon MSK.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum MskIamMechanism {
+    Native,
+    OAuthBearer,
 }
 
 /// An error in building a [`Login`] from `sasl.mechanism` and `sasl.jaas.config`.
@@ -62,7 +80,8 @@ pub enum LoginError {
     Missing(&'static str),
     /// The mechanism is unknown, or not supported by this client.
     #[error(
-        "sasl.mechanism {0} is not supported; use PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or GSSAPI"
+        "sasl.mechanism {0} is not supported; use PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER, GSSAPI or \
+         AWS_MSK_IAM"
     )]
     Mechanism(String),
     /// An OAUTHBEARER setting is missing.
@@ -88,6 +107,12 @@ pub enum LoginError {
     /// The settings require TLS or OpenSSL, but this crate was built without its feature `tls`.
     #[error("{0} requires building ottla-client with its feature `tls`")]
     TlsDisabled(&'static str),
+    /// The settings of IAM authentication with Amazon MSK are invalid or not supported.
+    #[error("cannot use sasl.jaas.config for IAM authentication: {0}")]
+    MskIam(String),
+    /// The settings select IAM authentication, but this crate was built without its feature `msk-iam`.
+    #[error("IAM authentication requires building ottla-client with its feature `msk-iam`")]
+    MskIamDisabled,
 }
 
 impl Login {
@@ -115,12 +140,24 @@ impl Login {
             "GSSAPI" => KerberosLogin::from_module(&module, service).map(Self::Kerberos).ok_or(
                 LoginError::Missing("serviceName, and sasl.kerberos.service.name is not set"),
             ),
+            MSK_IAM_MECHANISM => Self::msk_iam(MskIamMechanism::Native, &module),
             other => Err(LoginError::Mechanism(other.to_owned())),
         }
     }
 
-    /// Like [`Self::from_jaas`], but also reads `sasl.oauthbearer.*`, `sasl.login.*` and `sasl.kerberos.service.name`.
-    /// `setting` looks up a client property by name, and must return `None` for a blank value.
+    #[cfg(feature = "msk-iam")]
+    fn msk_iam(mechanism: MskIamMechanism, module: &JaasModule) -> Result<Self, LoginError> {
+        MskIamLogin::new(mechanism, module).map(Self::MskIam)
+    }
+
+    #[cfg(not(feature = "msk-iam"))]
+    fn msk_iam(_: MskIamMechanism, _: &JaasModule) -> Result<Self, LoginError> {
+        Err(LoginError::MskIamDisabled)
+    }
+
+    /// Like [`Self::from_jaas`], but also reads `sasl.oauthbearer.*`, `sasl.login.*`, `sasl.kerberos.service.name`
+    /// and, for Amazon MSK, `sasl.client.callback.handler.class`. `setting` looks up a client property by name, and
+    /// must return `None` for a blank value.
     ///
     /// # Errors
     /// See [`Self::from_jaas`]. Also fails if one of these settings is invalid.
@@ -129,7 +166,14 @@ impl Login {
         jaas: &str,
         setting: &dyn Fn(&str) -> Option<&'a str>,
     ) -> Result<Self, LoginError> {
+        if mechanism == MSK_IAM_MECHANISM {
+            check_client_handler(setting, "software.amazon.msk.auth.iam.IAMClientCallbackHandler")?;
+        }
+
         match Self::parse(mechanism, jaas, setting("sasl.kerberos.service.name"))? {
+            Self::UnsecuredToken(module) if uses_msk_iam_tokens(setting)? => {
+                Self::msk_iam(MskIamMechanism::OAuthBearer, &module)
+            }
             Self::UnsecuredToken(module) if uses_identity_provider(setting)? => {
                 Ok(Self::Tokens(AccessTokens::new(&module, setting)?))
             }
@@ -144,21 +188,66 @@ impl Login {
             Self::Scram { mechanism, .. } => mechanism.name(),
             Self::UnsecuredToken(_) | Self::Tokens(_) => "OAUTHBEARER",
             Self::Kerberos(_) => "GSSAPI",
+            #[cfg(feature = "msk-iam")]
+            Self::MskIam(login) => login.mechanism(),
         }
+    }
+
+    /// Whether this login uses the process's environment variables, its Kerberos credentials, or a file that the
+    /// settings name. The system's trust store does not count.
+    ///
+    /// A server that takes client settings from its users should check this before it connects, or they could
+    /// authenticate with the server's own credentials. [`Self::from_settings`] may already have read the files of an
+    /// OAUTHBEARER login, but has sent nothing.
+    pub fn reads_environment_or_files(&self) -> bool {
+        match self {
+            Self::Plain { .. } | Self::Scram { .. } | Self::UnsecuredToken(_) => false,
+            Self::Kerberos(_) => true,
+            Self::Tokens(tokens) => tokens.reads_files(),
+            #[cfg(feature = "msk-iam")]
+            Self::MskIam(login) => login.reads_environment(),
+        }
+    }
+}
+
+/// Whether OAUTHBEARER tokens are signed with AWS credentials.
+fn uses_msk_iam_tokens(setting: SettingLookup<'_, '_>) -> Result<bool, LoginError> {
+    const HANDLER: &str = "software.amazon.msk.auth.iam.IAMOAuthBearerLoginCallbackHandler";
+
+    match setting(LOGIN_HANDLER_KEY) {
+        Some(HANDLER) => check_client_handler(setting, HANDLER).map(|()| true),
+        // Otherwise the client would send an unsigned token.
+        None if setting(CLIENT_HANDLER_KEY) == Some(HANDLER) => {
+            Err(LoginError::NotSet(LOGIN_HANDLER_KEY))
+        }
+        _ => Ok(false),
+    }
+}
+
+/// Fails if a client callback handler other than `expected` is configured, since it might supply other credentials.
+fn check_client_handler(setting: SettingLookup<'_, '_>, expected: &str) -> Result<(), LoginError> {
+    match setting(CLIENT_HANDLER_KEY) {
+        Some(class) if class != expected => {
+            Err(LoginError::Unsupported { key: CLIENT_HANDLER_KEY, value: class.to_owned() })
+        }
+        _ => Ok(()),
     }
 }
 
 /// Whether OAUTHBEARER tokens come from an identity provider. If `sasl.login.callback.handler.class` is set, the result
 /// depends on that class. Otherwise, it is true if a token endpoint URL is configured.
 fn uses_identity_provider(setting: SettingLookup<'_, '_>) -> Result<bool, LoginError> {
-    const HANDLER_KEY: &str = "sasl.login.callback.handler.class";
-
-    let uses_provider = match setting(HANDLER_KEY) {
+    let uses_provider = match setting(LOGIN_HANDLER_KEY) {
         None => setting("sasl.oauthbearer.token.endpoint.url").is_some(),
         Some(class) => match kafka_oauth_class_name(class) {
             Some("OAuthBearerLoginCallbackHandler") => true,
             Some("OAuthBearerUnsecuredLoginCallbackHandler") => false,
-            _ => return Err(LoginError::Unsupported { key: HANDLER_KEY, value: class.to_owned() }),
+            _ => {
+                return Err(LoginError::Unsupported {
+                    key: LOGIN_HANDLER_KEY,
+                    value: class.to_owned(),
+                });
+            }
         },
     };
 
@@ -198,6 +287,9 @@ enum SaslState {
     Scram(ScramClient),
     ScramFinal(ScramVerifier),
     Gssapi(Box<kerberos::GssapiExchange>),
+    /// The AWS_MSK_IAM message was sent. Unlike in other mechanisms, success is a non-empty response.
+    #[cfg(feature = "msk-iam")]
+    MskIam,
 }
 
 /// Authenticates a new connection; returns the session lifetime, if the broker limits it.
@@ -236,6 +328,11 @@ pub(crate) async fn authenticate(
             }
             SaslState::ScramFinal(verifier) => {
                 verifier.verify(&response.auth_bytes).map_err(scram_failed)?;
+                return Ok(lifetime);
+            }
+            #[cfg(feature = "msk-iam")]
+            SaslState::MskIam => {
+                msk_iam::check_response(&response.auth_bytes).map_err(failed)?;
                 return Ok(lifetime);
             }
             SaslState::Gssapi(gssapi) => {
@@ -301,6 +398,14 @@ async fn initial_message(login: &Login, host: &str) -> Result<(Vec<u8>, SaslStat
             let (message, gssapi) = started.map_err(|error| error.to_string())?;
             (message, SaslState::Gssapi(Box::new(gssapi)))
         }
+        #[cfg(feature = "msk-iam")]
+        Login::MskIam(login) => {
+            let state = match login.mechanism() {
+                MSK_IAM_MECHANISM => SaslState::MskIam,
+                _ => SaslState::AwaitingResult,
+            };
+            (login.initial_message(host)?, state)
+        }
     })
 }
 
@@ -330,6 +435,33 @@ mod tests {
             "sasl.jaas.config is missing password"
         );
         assert!(error("X-509", "x required;").starts_with("sasl.mechanism X-509 is not supported"));
+    }
+
+    #[test]
+    #[cfg(not(feature = "msk-iam"))]
+    fn iam_without_its_feature_is_rejected() {
+        assert_eq!(Login::from_jaas("AWS_MSK_IAM", "x required;"), Err(LoginError::MskIamDisabled));
+    }
+
+    #[test]
+    fn login_reports_whether_it_reads_environment_or_files() {
+        let client = "clientId=a clientSecret=b";
+        let with_store = format!("{client} ssl.keystore.location=store");
+        for (mechanism, options, url, expected) in [
+            ("PLAIN", "username=a password=b", None, false),
+            ("GSSAPI", "serviceName=kafka", None, true),
+            ("OAUTHBEARER", client, Some("http://localhost/token"), false),
+            ("OAUTHBEARER", &with_store, Some("http://localhost/token"), true),
+            ("OAUTHBEARER", "", Some("file:///token"), true),
+        ] {
+            let setting = |name: &str| match name {
+                "sasl.oauthbearer.token.endpoint.url" => url,
+                _ => None,
+            };
+            let login =
+                Login::from_settings(mechanism, &format!("x required {options};"), &setting);
+            assert_eq!(login.unwrap().reads_environment_or_files(), expected, "{options} {url:?}");
+        }
     }
 
     #[test]

@@ -38,6 +38,8 @@ struct TokenSource {
     extensions: BTreeMap<String, String>,
     renewal: TokenRenewal,
     retry: LoginRetry,
+    /// Whether the settings name a file: a token, an assertion, a key or a TLS store.
+    reads_files: bool,
     cached: Mutex<CachedToken>,
     /// Held during a token request, so that connections that open concurrently share one request.
     fetch_lock: tokio::sync::Mutex<()>,
@@ -113,15 +115,24 @@ impl AccessTokens {
             Some((name.strip_prefix("extension_")?.to_owned(), value.expose().to_owned()))
         });
 
+        let has_tls_file = module.options().any(|(name, _)| name.ends_with(".location"));
+        let reads_files =
+            has_tls_file || credentials.as_ref().is_none_or(ProviderCredentials::reads_files);
+
         Ok(Self(Arc::new(TokenSource {
             endpoint,
             credentials,
             extensions: extensions.collect(),
             renewal,
             retry,
+            reads_files,
             cached: Mutex::default(),
             fetch_lock: tokio::sync::Mutex::default(),
         })))
+    }
+
+    pub(crate) fn reads_files(&self) -> bool {
+        self.0.reads_files
     }
 
     /// Builds the initial SASL message. Boxed because every future that opens a connection embeds this one.

@@ -47,6 +47,12 @@ pub(super) fn normalize(key: &str, value: &str) -> Result<(String, String), Stri
         return Err(describe_unknown(key));
     }
 
+    // The client reads this key only for Amazon MSK, so it would ignore another handler without a warning.
+    let is_msk_class = value.trim().starts_with("software.amazon.msk.auth.iam.");
+    if key == "sasl.client.callback.handler.class" && !is_msk_class && !value.contains("${") {
+        return Err(format!("{key} is supported only with the handlers of Amazon MSK"));
+    }
+
     let value = expand_units(key, librdkafka::java_value(key, value)?);
     // References are resolved later, and security configs can only be validated together. Invalid brokers must
     // not be ignored, or the command would go to the default address.
@@ -127,7 +133,7 @@ fn describe_unknown(key: &str) -> String {
 /// The TLS, SASL and config provider keys that the client reads.
 const SECURITY_KEYS: &str = "
     config.providers ottla.ssl.crl.fetch.enable ottla.ssl.crl.location
-    sasl.jaas.config sasl.kerberos.service.name sasl.mechanism
+    sasl.client.callback.handler.class sasl.jaas.config sasl.kerberos.service.name sasl.mechanism
     sasl.login.callback.handler.class sasl.login.connect.timeout.ms sasl.login.read.timeout.ms
     sasl.login.refresh.buffer.seconds sasl.login.refresh.min.period.seconds sasl.login.refresh.window.factor
     sasl.login.refresh.window.jitter sasl.login.retry.backoff.max.ms sasl.login.retry.backoff.ms
@@ -169,6 +175,14 @@ mod tests {
             (
                 "sasl.pasword=hunter2",
                 "sasl.pasword is not a supported client config (did you mean sasl.password?)",
+            ),
+            (
+                "sasl.client.callback.handler.class=software.amazon.msk.auth.iam.IAMClientCallbackHandler",
+                "sasl.client.callback.handler.class=software.amazon.msk.auth.iam.IAMClientCallbackHandler",
+            ),
+            (
+                "sasl.client.callback.handler.class=com.example.Handler",
+                "sasl.client.callback.handler.class is supported only with the handlers of Amazon MSK",
             ),
             ("hunter2=", "the key is not a supported client config"),
             ("brokers=a", "brokers is not a supported client config: use -b or bootstrap.servers"),

@@ -74,6 +74,14 @@ impl ProviderCredentials {
         Ok(Self::Assertion { assertion: Box::new(Assertion::from_settings(setting)?), role, scope })
     }
 
+    pub(super) fn reads_files(&self) -> bool {
+        match self {
+            Self::Secret(_) => false,
+            // Either the assertion or its signing key is in a file.
+            Self::Assertion { .. } => true,
+        }
+    }
+
     /// Returns the `Authorization` header and form body of a token request. Fails if the assertion cannot be built.
     pub(super) async fn build_token_request(&self) -> Result<(Option<Secret>, Secret), String> {
         Ok(match self {

@@ -6,6 +6,8 @@ mod admin;
 mod basic_requests;
 mod consumer;
 mod groups;
+#[cfg(feature = "msk-iam")]
+mod msk_iam;
 mod outages;
 mod producer;
 
