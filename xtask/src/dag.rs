@@ -13,7 +13,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         &[
             &["log", "coordinator", "quota", "planner", "registry"],
             &["auth"],
-            &["replica", "quorum", "metadata", "group", "txn", "share", "history"],
+            &["replica", "quorum", "metadata", "group", "txn", "share", "history", "mirror"],
             &["tier"],
         ],
     ),
@@ -22,7 +22,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         NODE,
         &[
             &["partitions"],
-            &["coordinator-service", "metadata-service", "tiering"],
+            &["coordinator-service", "metadata-service", "tiering", "mirroring"],
             &["telemetry"],
             &["registry-service"],
             &["broker"],
@@ -97,6 +97,7 @@ const RESTRICTED: &[(&str, &[&str], &str)] = &[
             "client",
             "objects",
             "tiering",
+            "mirroring",
             "node-context",
             "partitions",
             "coordinator-service",
@@ -122,6 +123,7 @@ const RESTRICTED: &[(&str, &[&str], &str)] = &[
         &[
             "client",
             "tiering",
+            "mirroring",
             "node-context",
             "partitions",
             "coordinator-service",
@@ -155,6 +157,7 @@ const RESTRICTED: &[(&str, &[&str], &str)] = &[
             "net",
             "partitions",
             "tiering",
+            "mirroring",
             "coordinator-service",
             "metadata-service",
             "telemetry",

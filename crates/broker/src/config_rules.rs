@@ -101,6 +101,10 @@ impl ConfigRules for NodeConfigRules {
         self.describe_topic(layers).into_iter().find(|config| config.name == name)?.value
     }
 
+    fn broker_config(&self, name: &str, layers: TopicLayers<'_>) -> Option<String> {
+        self.layers.with_dynamic(layers.every_broker, layers.broker).0.texts().get(name).cloned()
+    }
+
     fn topic_configs(&self, layers: TopicLayers<'_>) -> Vec<EffectiveConfig> {
         self.describe_topic(layers)
             .into_iter()

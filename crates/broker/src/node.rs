@@ -521,6 +521,7 @@ impl Node {
         }
 
         self.parts.schemas.stop();
+        self.parts.mirroring.stop().await;
         if let Some(tiering) = &self.parts.tiering {
             tiering.stop().await;
         }

@@ -15,6 +15,7 @@ use ottla_log::ReadBuffers;
 use ottla_metadata::ClusterImage;
 use ottla_metadata_service::quorum::balancer::BalancerHandle;
 use ottla_metadata_service::quorum::{ControllerHandle, QuorumHandle};
+use ottla_mirroring::Mirroring;
 use ottla_net::{LimitsHandle, WorkerShards};
 use ottla_node_context::{ControllerView, Forwarder, NodeContext};
 use ottla_partitions::{PageCacheLoader, ReplicaManager};
@@ -96,6 +97,7 @@ pub(crate) struct NodeComponents {
     /// Set on a broker that has tiered storage enabled.
     pub(crate) tiering: Option<TieredStorage>,
     pub(crate) schemas: SchemaRegistry,
+    pub(crate) mirroring: Mirroring,
     /// The group, transaction and share coordinators.
     pub(crate) coordinators: Arc<Coordinators>,
     /// Buffers for small fetch reads.
@@ -125,7 +127,7 @@ pub(crate) struct NodeComponents {
     pub(crate) stop: tokio::sync::Notify,
 }
 
-/// A request handler: a function that takes one to three [components](FromParts), the context and the request.
+/// A request handler: a function that takes one to four [components](FromParts), the context and the request.
 ///
 /// `Uses` is the tuple of the components' types. It is inferred, and only keeps the implementations apart.
 pub(crate) trait Handler<'a, Uses, Q, R> {
@@ -148,6 +150,7 @@ macro_rules! impl_handler {
 impl_handler!(A);
 impl_handler!(A, B);
 impl_handler!(A, B, C);
+impl_handler!(A, B, C, D);
 
 /// Extracts a component that a handler uses, or all of them. The type of the handler's parameter selects it.
 pub(crate) trait FromParts<'a> {
@@ -176,6 +179,7 @@ uses! {
     &'a Arc<ReplicaManager>: |parts| &parts.replicas,
     &'a Arc<Coordinators>: |parts| &parts.coordinators,
     &'a SchemaRegistry: |parts| &parts.schemas,
+    &'a Mirroring: |parts| &parts.mirroring,
     &'a Arc<Telemetry>: |parts| &parts.telemetry,
     &'a Arc<Quotas>: |parts| &parts.quotas,
     Option<&'a Arc<dyn LogLevels>>: |parts| parts.log_levels.as_ref(),

@@ -4,8 +4,9 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use ottla_codec::Str;
-use ottla_config::{BrokerConfig, RegistryConfig};
+use ottla_config::{BrokerConfig, MirrorConfig, RegistryConfig};
 use ottla_coordinator_service::{OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
+use ottla_metadata::ConfigResource;
 use ottla_node_context::{Forwarder, NodeContext};
 use ottla_protocol::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use ottla_protocol::{ApiKey, CreateTopicsRequest};
@@ -63,7 +64,7 @@ impl AutoTopicCreator {
         });
     }
 
-    /// Tiered storage and the schema registry create their own topics; the defaults would let the records expire.
+    /// Tiered storage, the schema registry and mirrors create their own topics, which the defaults would not suit.
     fn is_created_by_its_service(&self, topic: &str) -> bool {
         let has_registry = || {
             let config =
@@ -73,6 +74,20 @@ impl AutoTopicCreator {
 
         topic == ottla_tiering::METADATA_TOPIC
             || (topic == ottla_registry_service::TOPIC && has_registry())
+            || topic == ottla_partitions::MIRROR_STATE_TOPIC
+            || self.is_reserved_for_mirror(topic)
+    }
+
+    fn is_reserved_for_mirror(&self, topic: &str) -> bool {
+        let image = self.node.image.load();
+        let mirrors =
+            image.config(&ConfigResource::every_broker()).map(|it| MirrorConfig::read_all(it));
+
+        mirrors
+            .unwrap_or_default()
+            .values()
+            .flatten()
+            .any(|it| !it.is_closed && it.matches_topic(topic))
     }
 
     /// Creates topics, and returns the ones that the controller rejected, with the reasons.

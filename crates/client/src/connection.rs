@@ -10,7 +10,7 @@ use bytes::Bytes;
 use ottla_codec::{DecodeError, EncodeError, Message, Parts, Reader, Sink, Str, Writer};
 use ottla_net::{ConnectError, Outbound, OutboundOptions};
 use ottla_protocol::{
-    ApiKey, ApiVersionsRequest, ApiVersionsResponse, RequestHeader, ResponseHeader,
+    ApiKey, ApiVersionsRequest, ApiVersionsResponse, MetadataRequest, RequestHeader, ResponseHeader,
 };
 use ottla_types::{BoxFuture, ErrorCode, HostPort};
 use tokio::net::TcpStream;
@@ -34,6 +34,8 @@ pub struct ConnectionOptions {
     pub outbound: OutboundOptions,
     /// The SASL authentication settings; `None` disables SASL.
     pub login: Option<Login>,
+    /// If set, a connection to a broker of any other cluster fails. A DNS name may have been moved.
+    pub cluster_id: Option<String>,
 }
 
 impl Default for ConnectionOptions {
@@ -43,6 +45,7 @@ impl Default for ConnectionOptions {
             request_timeout: Duration::from_secs(30),
             outbound: OutboundOptions::default(),
             login: None,
+            cluster_id: None,
         }
     }
 }
@@ -165,7 +168,24 @@ impl Connection {
                 lifetime.map(|lifetime| start + lifetime.mul_f64(SESSION_LIFETIME_FRACTION));
         }
 
+        if let Some(expected) = &options.cluster_id {
+            connection.check_cluster_id(expected).await?;
+        }
         Ok(connection)
+    }
+
+    async fn check_cluster_id(&self, expected: &str) -> Result<(), ClientError> {
+        let request = MetadataRequest { topics: Some(Vec::new()), ..MetadataRequest::default() };
+        let found = self.send(&request).await?.cluster_id;
+        if found.as_deref() == Some(expected) {
+            return Ok(());
+        }
+
+        Err(ClientError::Invalid(format!(
+            "{} belongs to cluster {:?}, but cluster {expected:?} was expected",
+            self.address,
+            found.as_deref().unwrap_or_default()
+        )))
     }
 
     /// The peer's address.

@@ -292,6 +292,8 @@ impl Layers {
     /// cross-key rule.
     pub fn validate_change(&self, target: Target, configs: &RawConfigs) -> Result<(), ConfigError> {
         validate_names(target, configs)?;
+        crate::mirror::validate_all(configs)?;
+
         // Reject misspelled listener keys, but only new ones: one that is already set must not block other changes.
         for name in configs.keys().filter(|name| !self.merged.contains_key(*name)) {
             if let Some(intended) = security_checks::intended_listener_key(name) {

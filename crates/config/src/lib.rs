@@ -34,6 +34,7 @@ mod java_options;
 mod key;
 mod load;
 mod metrics_detail;
+mod mirror;
 pub mod properties;
 mod provider;
 mod reader;
@@ -80,6 +81,7 @@ pub use load::{
     Input, Loaded, Notice, Problem, Rejected, is_loopback, load, parse_override, settings_of,
 };
 pub use metrics_detail::MetricsDetail;
+pub use mirror::MirrorConfig;
 pub use ottla_types::HostPort;
 pub use provider::{Lookup, NoLookup};
 pub use registry::RegistryConfig;

@@ -109,6 +109,10 @@ impl Settings {
 
 /// Whether a broker key's value must be hidden. Unknown keys are treated as sensitive.
 pub fn is_sensitive(name: &str) -> bool {
+    if let Some(is_sensitive) = crate::mirror::sensitivity(name) {
+        return is_sensitive;
+    }
+
     let key =
         table::broker_key(name).or_else(|| table::listener_base(name).and_then(table::broker_key));
     match key {

@@ -62,7 +62,9 @@ pub use consumer::regex::{check as check_regex, compile as compile_regex};
 pub use deprecated::*;
 pub use history::{GroupChange, GroupEvent};
 pub use records::check_record;
-pub use shard::{DeletedTopic, GroupShard, LoggedRecord};
+pub use shard::{
+    DeletedTopic, GroupShard, LoggedRecord, MIRROR_RETENTION, MIRROR_TAKEOVER_RETENTION,
+};
 pub use stats::{Counters, Stats};
 pub use topics::{NoTopics, TopicInfo, Topics};
 pub use types::{

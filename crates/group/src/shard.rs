@@ -12,6 +12,7 @@ mod fetch;
 mod load;
 mod machine;
 mod members;
+mod mirror;
 mod offsets;
 mod retention;
 mod share;
@@ -39,6 +40,7 @@ use crate::topics::TopicMetadata;
 use crate::types::{GroupId, Now, Token, Topic};
 
 pub use load::LoggedRecord;
+pub use mirror::{MIRROR_RETENTION, MIRROR_TAKEOVER_RETENTION};
 pub use offsets::DeletedTopic;
 
 /// Coordinator of the groups of one partition.

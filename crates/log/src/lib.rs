@@ -55,6 +55,7 @@ pub use directory::{
 pub use epochs::EpochEnd;
 pub use error::{AppendError, CorruptDetail, LogError, OpenError, ReadError};
 pub use journal::{Commit, Journal, JournalAppend, JournalFile, ReplaySummary};
+pub use partition::NO_OWN_EPOCH;
 pub use partition::{
     AppendInfo, BulkFlush, CopyJob, DeletedFiles, Expired, ExpiryReason, FetchSlice, FlushJob,
     PartitionLog, PendingSegmentDeletion, PrefixSyncJob, RelocateError, Relocation, ScrubJob,

@@ -25,7 +25,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ottla_types::{Offset, TopicId};
+use ottla_types::{LeaderEpoch, Offset, TopicId};
 
 use crate::checkpoint::{is_partial_metadata, parse_topic_id};
 use crate::error::{LogError, OpenError};
@@ -63,6 +63,7 @@ pub struct UnrecoveredLog<S: Storage> {
     is_journal_replayed: bool,
     is_tiered: bool,
     is_tiering_unknown: bool,
+    first_own_epoch: LeaderEpoch,
 }
 
 impl<S: Storage> UnrecoveredLog<S> {
@@ -95,6 +96,7 @@ impl<S: Storage> UnrecoveredLog<S> {
                 is_journal_replayed: false,
                 is_tiered: false,
                 is_tiering_unknown: false,
+                first_own_epoch: LeaderEpoch::ZERO,
             }),
         }
     }
@@ -172,6 +174,12 @@ impl<S: Storage> UnrecoveredLog<S> {
         Self { is_tiered: true, is_tiering_unknown: true, ..self }
     }
 
+    /// Declares which batches are mirrored; see [`PartitionLog::set_first_own_epoch`].
+    #[must_use]
+    pub fn first_own_epoch(self, first_own_epoch: LeaderEpoch) -> Self {
+        Self { first_own_epoch, ..self }
+    }
+
     /// Id of the topic that the directory belongs to.
     pub fn topic_id(&self) -> Option<TopicId> {
         self.topic_id
@@ -215,11 +223,13 @@ impl<S: Storage> UnrecoveredLog<S> {
         let discards = self.discards_torn_tail;
         let clean = self.info.clean;
         let recovery_point = self.info.recovery_point;
+        let first_own_epoch = self.first_own_epoch;
 
         let mut plan = self.plan(run)?;
         plan.steps.retain(|step| !(discards && matches!(step, RecoveryStep::Quarantine { .. })));
         let (parts, report) = plan.apply()?;
         let mut log = PartitionLog::from_parts(parts);
+        log.set_first_own_epoch(first_own_epoch);
 
         // The log reports everything below its start offset as durable, but a killed process may not have synced the
         // segment deletions, or the first segment's records below that offset. Flush them now.
@@ -256,6 +266,7 @@ impl<S: Storage> UnrecoveredLog<S> {
         planner.is_marked_clean = self.is_marked_clean;
         planner.accepts_unknown_transactions = self.accepts_unknown_transactions;
         planner.is_tiering_unknown = self.is_tiering_unknown;
+        planner.first_own_epoch = self.first_own_epoch;
         planner.steps.extend(missing.map(RecoveryStep::WriteTopicId));
 
         planner.check_segments(run)?;

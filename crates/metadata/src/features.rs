@@ -393,7 +393,8 @@ pub fn supported() -> impl Iterator<Item = (&'static str, VersionRange)> {
     let metadata =
         VersionRange { min: MetadataVersion::MINIMUM.0, max: MetadataVersion::MAXIMUM.0 };
     let others = Feature::ALL.iter().map(|feature| (feature.name(), feature.supported()));
-    std::iter::once((METADATA_VERSION, metadata)).chain(others)
+    let mirror = (crate::mirror::FEATURE, VersionRange { min: 0, max: 1 });
+    std::iter::once((METADATA_VERSION, metadata)).chain(others).chain([mirror])
 }
 
 /// A finalized feature level that this release does not support.

@@ -20,6 +20,7 @@ mod deprecated;
 pub mod features;
 pub mod generated;
 mod image;
+pub mod mirror;
 mod quorum_recovery;
 mod record;
 

@@ -8,10 +8,11 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use ottla_config::{
-    Compression, Durability as ConfiguredDurability, ProduceValidation, RegistryConfig,
-    TieringConfig, TimestampType, TopicConfig, TopicTieringConfig,
+    Compression, Durability as ConfiguredDurability, MirrorConfig, ProduceValidation,
+    RegistryConfig, TieringConfig, TimestampType, TopicConfig, TopicTieringConfig,
 };
 use ottla_log::{LocalRetention, LogConfig, Validation};
+use ottla_metadata::mirror::MirrorTopic;
 use ottla_metadata::{ClusterImage, ConfigResource, LeaderRecovery, PartitionState};
 use ottla_node_context::NodeContext;
 use ottla_record::{CompressionSettings, TimestampType as RecordTimestamps};
@@ -33,6 +34,9 @@ pub(crate) fn to_replication(state: &PartitionState, node: NodeId) -> Replicatio
     Replication { own: node, leader: state.leader, assignment }
 }
 
+/// The topic in which brokers keep the state of mirrors.
+pub const MIRROR_STATE_TOPIC: &str = "__ottla_mirrors";
+
 /// Whether a topic is a coordinator's internal topic, on which consumers and transactions depend.
 pub fn is_internal(topic: &str) -> bool {
     ["__consumer_offsets", "__transaction_state", "__share_group_state"].contains(&topic)
@@ -45,7 +49,7 @@ pub(crate) fn may_use_reserve(topic: &str) -> bool {
 
 /// As in Kafka, the topics that brokers read themselves are never tiered.
 fn may_be_tiered(topic: &str) -> bool {
-    !is_internal(topic) && topic != ottla_tier::METADATA_TOPIC
+    !is_internal(topic) && topic != ottla_tier::METADATA_TOPIC && topic != MIRROR_STATE_TOPIC
 }
 
 /// Whether a topic has `remote.storage.enable=true`, but this broker has no tiered storage.
@@ -151,6 +155,13 @@ fn partition_config(
         config.durability = ConfiguredDurability::Fsync;
     }
 
+    // A mirror follows the source's log start offset instead.
+    let mirror = MirrorTopic::from_configs(&overrides);
+    if mirror.as_ref().is_some_and(|it| !it.is_promoted() && !has_own_retention(image, it)) {
+        config.retention_age = None;
+        config.retention_bytes = None;
+    }
+
     // Records refer to a schema's id as soon as its registration is acknowledged.
     let is_managed_by_registry = RegistryConfig::is_managed(&overrides);
     if is_managed_by_registry {
@@ -180,9 +191,16 @@ fn partition_config(
         lag_max: broker.replication.lag_max,
         tiering: tiering.map(|tiering| tiering_settings(&tiering, &config)),
         is_managed_by_registry,
+        mirror: mirror.map(Arc::new),
         leader_throttled: config.leader_throttled,
         follower_throttled: config.follower_throttled,
     }
+}
+
+fn has_own_retention(image: &ClusterImage, topic: &MirrorTopic) -> bool {
+    let key = MirrorConfig::key(&topic.link.mirror, "own.retention");
+    let value = image.config(&ConfigResource::every_broker()).and_then(|it| it.get(&key));
+    value.is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
 }
 
 fn log_config(

@@ -35,10 +35,10 @@ mod throttles;
 pub use alter_partition::IsrChangeQueue;
 pub use changed_partitions::{ChangedPartitions, PartitionKey, TopicKey};
 pub use cleaner::{Cleaner, CleanerPassMetrics};
-pub use config::is_internal;
+pub use config::{MIRROR_STATE_TOPIC, is_internal};
 pub use directories::{
     Assignment, ConfiguredDirectory, DirectoryView, HostInfo, LeaderCheck, LogDirectories,
-    METADATA_TOPIC, MoveError, MoveView, OpenedDirectory, Truncation, Truncations,
+    METADATA_TOPIC, MirrorRestart, MoveError, MoveView, OpenedDirectory, Truncation, Truncations,
 };
 pub use directory::DirectoryHandle;
 pub use disk_reads::PageCacheLoader;
@@ -51,12 +51,12 @@ pub use housekeeping::{Housekeeping, HousekeepingTask};
 pub use manager::{LastLeadershipGain, ReplicaManager};
 pub use mover::MoverThread;
 pub use ottla_log::Shortage;
-pub use ottla_replica::Durability;
+pub use ottla_replica::{Durability, FollowError};
 pub use partition::{
-    Acks, AppendResult, ClientBatch, CoordinatorBatch, FetchIsolation, FsLog, OffsetSpec,
-    Partition, PartitionConfig, PartitionStats, REMOTE_NOT_READY, RangeRead, ReadOutcome, ReadSpec,
-    ReaderKind, RemoteStorage, SyncStart, TOMBSTONES_COMPLETE_FROM, TOMBSTONES_KEPT_FROM,
-    TimestampAndOffset, expected_end_offset,
+    Acks, AppendResult, ClientBatch, CoordinatorBatch, FetchIsolation, FsLog, MirrorLogState,
+    OffsetSpec, Partition, PartitionConfig, PartitionStats, Promotion, REMOTE_NOT_READY, RangeRead,
+    ReadOutcome, ReadSpec, ReaderKind, RemoteStorage, SyncStart, TOMBSTONES_COMPLETE_FROM,
+    TOMBSTONES_KEPT_FROM, TimestampAndOffset, expected_end_offset,
 };
 pub use partitions::{HostedTopic, PartitionId, Partitions};
 pub use pending_commits::PendingCommits;

@@ -273,6 +273,10 @@ impl<S: Storage> ReplicaManager<S> {
         partition.set_ineligible_followers(
             write_blocked.iter().copied().chain(lost_replicas(state)).collect(),
         );
+        if before.is_none_or(|old| old.leader_epoch != state.leader_epoch) {
+            self.apply_deferred_config(partition, image);
+            self.directories.apply_pending_cut(partition);
+        }
         self.set_replication(partition, &replication, state);
 
         // `continue_repair` may end the wait, so check both before and after it.

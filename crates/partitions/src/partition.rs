@@ -12,6 +12,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use ottla_config::ThrottledReplicas;
 use ottla_log::{FsStorage, LogConfig, PartitionLog, Storage};
+use ottla_metadata::mirror::MirrorTopic;
 use ottla_replica::{Changes, IsrRules, Replica, Replication, Role, Settings};
 use ottla_sys::threads::{Mutex, MutexGuard};
 use ottla_types::{
@@ -31,6 +32,7 @@ mod corruption;
 mod failures;
 mod housekeeping;
 mod import;
+mod mirror;
 mod moves;
 mod offsets;
 mod range_read;
@@ -46,6 +48,7 @@ pub(crate) use checkpoints::{CheckpointLimits, fill_end_offsets};
 pub(crate) use compaction::CompactionClaim;
 pub use conditional_append::expected_end_offset;
 pub use housekeeping::PartitionStats;
+pub use mirror::{MirrorLogState, Promotion};
 pub use offsets::{OffsetSpec, TimestampAndOffset};
 pub(crate) use ottla_replica::{Durability, FollowError, LeaderFetchResponse};
 pub use range_read::RangeRead;
@@ -79,6 +82,8 @@ pub struct PartitionConfig {
     pub(crate) tiering: Option<TieringSettings>,
     /// Whether this is `_schemas`, and takes only conditional appends.
     pub(crate) is_managed_by_registry: bool,
+    /// Set if the topic is or was a mirror.
+    pub(crate) mirror: Option<Arc<MirrorTopic>>,
 }
 
 impl PartitionConfig {
@@ -184,6 +189,8 @@ impl<S: Storage> Partition<S> {
         now: MonoTime,
     ) -> Self {
         log.set_tiering(config.tiering.map(|it| it.local));
+        log.set_first_own_epoch(config.first_own_epoch());
+
         let topic_partition = log.topic_partition().clone();
         let topic_id = log.topic_id().unwrap_or_default();
         let mut rollbacks = None;

@@ -41,6 +41,7 @@ pub(crate) fn partition_config(durability: Durability) -> PartitionConfig {
         lag_max: Duration::from_secs(30),
         tiering: None,
         is_managed_by_registry: false,
+        mirror: None,
         leader_throttled: ThrottledReplicas::Of(Vec::new()),
         follower_throttled: ThrottledReplicas::Of(Vec::new()),
     }

@@ -6,6 +6,7 @@
 
 mod following;
 mod leading;
+mod mirroring;
 
 use std::io;
 use std::sync::Arc;
@@ -78,6 +79,8 @@ pub struct Replica<S: Storage> {
     final_commit_pending: bool,
     /// The current leader's last reported log start offset; [`UNKNOWN_START`] if there is none.
     leader_log_start: Offset,
+    /// The log start offset that a mirror's leader sets as soon as the high watermark allows it; zero if there is none.
+    pending_log_start: Offset,
 }
 
 impl<S: Storage> Replica<S> {
@@ -105,6 +108,7 @@ impl<S: Storage> Replica<S> {
             truncation_pending: false,
             final_commit_pending: false,
             leader_log_start: UNKNOWN_START,
+            pending_log_start: Offset::ZERO,
         };
 
         if replica.role.is_sole_replica() {
@@ -258,6 +262,7 @@ impl<S: Storage> Replica<S> {
         );
         if self.role.epoch() != epoch {
             self.leader_log_start = UNKNOWN_START;
+            self.pending_log_start = Offset::ZERO;
         }
 
         let end = self.log.end_offset();
@@ -297,6 +302,9 @@ impl<S: Storage> Replica<S> {
             return None;
         }
         self.high_watermark = to;
+        if self.pending_log_start > Offset::ZERO {
+            self.apply_pending_log_start();
+        }
         self.assert_invariants();
         Some(to)
     }

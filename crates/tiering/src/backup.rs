@@ -176,7 +176,11 @@ fn describe(context: &Context, image: &ClusterImage, stored: &Backup) -> Backup 
     context.node.cluster_id().clone_into(&mut backup.cluster_id);
     backup.default_retention = default_retention(context);
 
-    let is_internal = |name: &str| ottla_partitions::is_internal(name) || name == METADATA_TOPIC;
+    let is_internal = |name: &str| {
+        ottla_partitions::is_internal(name)
+            || name == METADATA_TOPIC
+            || name == ottla_partitions::MIRROR_STATE_TOPIC
+    };
     let topics = image.topics().values().filter(|topic| !is_internal(&topic.name));
     backup.topics.clear();
     for topic in topics {
@@ -237,6 +241,7 @@ fn describe_topic(
         .unwrap_or_default();
     // The copy of `_schemas` has this flag, so that no release restores it without the records.
     saved.configs.remove(RegistryConfig::MANAGED);
+    saved.configs.retain(|name, _| !name.starts_with(ottla_metadata::mirror::PREFIX));
     if !TopicTieringConfig::is_enabled(&saved.configs) {
         return saved;
     }

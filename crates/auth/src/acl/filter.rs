@@ -75,6 +75,19 @@ fn field_matches<T: PartialEq + ?Sized>(expected: Option<&T>, value: &T) -> bool
 }
 
 impl AclFilter {
+    /// The filter that matches only this ACL.
+    pub fn exactly(acl: &Acl) -> Self {
+        Self {
+            resource_type: Some(acl.resource_type),
+            resource_name: Some(acl.resource_name.clone()),
+            pattern: PatternFilter::Type(acl.pattern_type),
+            principal: Some(acl.principal.to_string()),
+            host: Some(acl.host.clone()),
+            operation: Some(acl.operation),
+            permission: Some(acl.permission),
+        }
+    }
+
     /// Whether the filter matches `acl`.
     pub fn matches(&self, acl: &Acl) -> bool {
         field_matches(self.resource_type.as_ref(), &acl.resource_type)

@@ -107,6 +107,8 @@ fn versions_response(
             .into_iter()
             // Older clients reject a minimum version of 0 (KAFKA-17011).
             .filter(|(_, range)| version >= 4 || range.min > 0)
+            // A cluster without mirrors shows the same features as Kafka.
+            .filter(|(name, _)| name != ottla_metadata::mirror::FEATURE || image.feature(name) > 0)
             .map(|(name, range)| SupportedFeatureKey {
                 name: Str::from(name),
                 min_version: range.min,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use ottla_codec::Str;
 use ottla_config::{ConfigEntry, describe_client_metrics};
 use ottla_metadata::{ConfigKind, ConfigResource};
+use ottla_mirroring::Mirroring;
 use ottla_node_context::NodeContext;
 use ottla_partitions::Rejection;
 use ottla_protocol::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
@@ -24,13 +25,14 @@ use crate::request::{Reply, RequestContext};
 pub(crate) fn handle(
     telemetry: &Arc<Telemetry>,
     schemas: &SchemaRegistry,
+    mirroring: &Mirroring,
     log_levels: Option<&Arc<dyn LogLevels>>,
     ctx: &RequestContext,
     request: DescribeConfigsRequest,
 ) -> Reply<DescribeConfigsResponse> {
     if let [resource] = request.resources.as_slice()
         && status::is_public(resource)
-        && let Some(page) = status::describe(telemetry, schemas, ctx, resource)
+        && let Some(page) = status::describe(telemetry, schemas, mirroring, ctx, resource)
     {
         let results = vec![resource_result(resource, Ok(page))];
         return Reply::Now(DescribeConfigsResponse { results, ..Default::default() });
@@ -58,7 +60,7 @@ pub(crate) fn handle(
     let describe_resource = |resource: &DescribeConfigsResource| {
         // Status pages are large, so a request gets at most one.
         if request.resources.len() == 1
-            && let Some(page) = status::describe(telemetry, schemas, ctx, resource)
+            && let Some(page) = status::describe(telemetry, schemas, mirroring, ctx, resource)
         {
             return Ok(page);
         }

@@ -6,6 +6,7 @@
 use ottla_auth::{Operation, ResourceType};
 use ottla_codec::Str;
 use ottla_metadata::ConfigKind;
+use ottla_mirroring::Mirroring;
 use ottla_protocol::describe_configs_request::DescribeConfigsResource;
 use ottla_protocol::describe_configs_response::DescribeConfigsResourceResult;
 use ottla_registry_service::SchemaRegistry;
@@ -27,6 +28,7 @@ pub(super) fn is_public(resource: &DescribeConfigsResource) -> bool {
 pub(super) fn describe(
     telemetry: &Telemetry,
     schemas: &SchemaRegistry,
+    mirroring: &Mirroring,
     ctx: &RequestContext,
     resource: &DescribeConfigsResource,
 ) -> Option<Vec<DescribeConfigsResourceResult>> {
@@ -53,6 +55,7 @@ pub(super) fn describe(
         (_, "fetch.errors") => telemetry.fetch_errors_status(),
         (_, "listeners") => telemetry.listeners_status(&ctx.listener),
         (_, "metadata.space") => telemetry.metadata_space_status(),
+        (_, "mirrors") => mirroring.status_json(),
         (_, "problems") => telemetry.problems_status(),
         (_, "quotas") => telemetry.quotas_status(),
         (_, "schema.registry") => schemas.url().into(),

@@ -14,6 +14,7 @@ use ottla_metadata_service::publisher::Publisher;
 use ottla_metadata_service::quorum::{
     MembershipArgs, QuorumHandle, QuorumThread, spawn_membership_task,
 };
+use ottla_mirroring::Mirroring;
 use ottla_net::{BoundListener, LimitsHandle, WorkerShards};
 use ottla_node_context::{ControllerView, Forwarder, NodeContext};
 use ottla_partitions::{ConfiguredDirectory, HostInfo, ReplicaManager};
@@ -119,6 +120,7 @@ pub(super) fn assemble(
         listeners_changed: tokio::sync::Notify::new(),
         topic_creation: Arc::new(AutoTopicCreator::new(node.clone(), forwarder.clone())),
         schemas: SchemaRegistry::new(node.clone(), forwarder.clone()),
+        mirroring: Mirroring::start(&replicas, lookup.clone()),
         forwarder,
         disk_reads: replicas.directories.new_page_cache_loader(),
         replicas,

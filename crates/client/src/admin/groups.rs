@@ -193,6 +193,17 @@ impl Admin {
         self.fetch_group_offsets(id, None).await
     }
 
+    /// Like [`Self::group_offsets`], but waits while a transaction has pending offsets, if the broker supports that.
+    ///
+    /// # Errors
+    /// Fails like [`Self::group_offsets`], or if the transaction stays open until the timeout.
+    pub async fn stable_group_offsets(
+        &self,
+        id: &str,
+    ) -> Result<BTreeMap<(String, PartitionIndex), GroupOffset>, ClientError> {
+        self.request_group_offsets(id, None, true).await
+    }
+
     /// Fetches the committed offsets of all partitions, or only of those in `assigned`. With `assigned`, the request
     /// sets `require_stable`, so it is retried while an open transaction has pending offsets for them (KIP-447).
     pub(crate) async fn fetch_group_offsets(
@@ -200,12 +211,23 @@ impl Admin {
         id: &str,
         assigned: Option<&BTreeMap<String, Vec<PartitionIndex>>>,
     ) -> Result<BTreeMap<(String, PartitionIndex), GroupOffset>, ClientError> {
+        self.request_group_offsets(id, assigned, assigned.is_some()).await
+    }
+
+    async fn request_group_offsets(
+        &self,
+        id: &str,
+        assigned: Option<&BTreeMap<String, Vec<PartitionIndex>>>,
+        requires_stable: bool,
+    ) -> Result<BTreeMap<(String, PartitionIndex), GroupOffset>, ClientError> {
         let attempt = || async {
             let connection = self.client.connect_to_coordinator(id).await?;
             let version =
                 connection.version_of::<OffsetFetchRequest>(MAX_OFFSET_VERSION_WITH_TOPIC_NAMES)?;
 
-            let request = build_offset_fetch_request(id, assigned, version);
+            let mut request = build_offset_fetch_request(id, assigned, version);
+            // The field exists since version 7 (KIP-447).
+            request.require_stable = requires_stable && version >= 7;
 
             let timeout = self.client.options().connection.request_timeout;
             let response = connection
@@ -228,13 +250,28 @@ impl Admin {
         id: &str,
         offsets: &BTreeMap<(String, PartitionIndex), Offset>,
     ) -> Result<(), ClientError> {
+        let offsets = offsets.iter().map(|(key, offset)| (key.clone(), (*offset, String::new())));
+        self.commit_offsets(id, &offsets.collect(), None).await
+    }
+
+    /// Like [`Self::alter_group_offsets`], with a metadata string for each offset. With a `retention`, the request has
+    /// version 4, the last that can carry one.
+    ///
+    /// # Errors
+    /// Fails if the coordinator does not respond or rejects any offset.
+    pub async fn commit_offsets(
+        &self,
+        id: &str,
+        offsets: &BTreeMap<(String, PartitionIndex), (Offset, String)>,
+        retention: Option<std::time::Duration>,
+    ) -> Result<(), ClientError> {
         let mut topics: BTreeMap<&str, Vec<_>> = BTreeMap::new();
-        for ((topic, index), offset) in offsets {
+        for ((topic, index), (offset, metadata)) in offsets {
             topics.entry(topic).or_default().push(
                 offset_commit_request::OffsetCommitRequestPartition {
                     partition_index: index.to_wire(),
                     committed_offset: offset.to_wire(),
-                    committed_metadata: Some(Str::default()),
+                    committed_metadata: Some(Str::from(metadata.as_str())),
                     ..Default::default()
                 },
             );
@@ -249,14 +286,17 @@ impl Admin {
         });
         let request = OffsetCommitRequest {
             group_id: Str::from(id),
+            retention_time_ms: retention
+                .map_or(-1, |it| i64::try_from(it.as_millis()).unwrap_or(i64::MAX)),
             topics: topics.collect(),
             ..OffsetCommitRequest::default()
         };
+        let version = if retention.is_some() { 4 } else { MAX_OFFSET_VERSION_WITH_TOPIC_NAMES };
 
         let timeout = self.client.options().connection.request_timeout;
         let attempt = || async {
             let connection = self.client.connect_to_coordinator(id).await?;
-            connection.send_capped(&request, MAX_OFFSET_VERSION_WITH_TOPIC_NAMES, timeout).await
+            connection.send_capped(&request, version, timeout).await
         };
         let code = |response: &OffsetCommitResponse| {
             let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
@@ -373,11 +413,7 @@ fn build_offset_fetch_request(
     assigned: Option<&BTreeMap<String, Vec<PartitionIndex>>>,
     version: i16,
 ) -> OffsetFetchRequest {
-    let mut request = OffsetFetchRequest {
-        // The field exists since version 7 (KIP-447).
-        require_stable: assigned.is_some() && version >= 7,
-        ..Default::default()
-    };
+    let mut request = OffsetFetchRequest::default();
 
     // From version 8 on, a request can contain several groups (KIP-709).
     if version >= 8 {

@@ -104,6 +104,8 @@ pub(super) const KEYS: &[Key] = &[
     string("ottla.metrics.rules").default_to("")
         .doc("The path of a Prometheus JMX exporter rules file that names the metrics at /metrics. If empty, \
              Strimzi's names are used."),
+    string("ottla.mirror.secrets.dir").default_null()
+        .doc("The only directory from which mirrors may read files: referenced secrets, key stores, keytabs and tokens."),
     string("ottla.otlp.endpoint").default_to("").check(Check::OtlpEndpoint)
         .doc("The OpenTelemetry collector for the node's own metrics, such as http://127.0.0.1:4318. If empty, export \
              is disabled."),

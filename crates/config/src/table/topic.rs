@@ -94,6 +94,22 @@ pub(super) const KEYS: &[Key] = &[
         .inherits_from(&[same_unit("ottla.durability")])
         .doc("When an acks=all write is acknowledged: once it is on disk (fsync), or once it is in the page cache, as \
              in Kafka (os)."),
+    string("ottla.mirror.copied.configs").default_null().internal()
+        .doc("Set by a mirror: the values that it has last copied from the source. Any other value is the operator's."),
+    string("ottla.mirror.cut").default_null().internal()
+        .doc("Set by `ottla mirror resync` and `reverse`: the offsets from which replicas discard their older records."),
+    int("ottla.mirror.gap").default_to("0").between(0, 1_000_000_000).internal()
+        .doc("Set by `ottla mirror failover --gap`: the number of offsets that each partition skips."),
+    boolean("ottla.mirror.hold").default_to("false").internal()
+        .doc("Set by `ottla mirror promote --hold`: whether producers get a retriable error until the promotion."),
+    int("ottla.mirror.own.epoch").default_null().internal()
+        .doc("Set by the controller when a mirror is promoted: the first leader epoch with this cluster's own records."),
+    boolean("ottla.mirror.paused").default_to("false").internal()
+        .doc("Set by `ottla mirror pause --topic`: whether the topic's records are not copied for now."),
+    string("ottla.mirror.promoted").default_null().internal()
+        .doc("Set by the controller when a mirror is promoted: the mirror, the topic's id on the source, and the time."),
+    string("ottla.mirror.source").default_null().internal()
+        .doc("Set by a mirror: its name and the topic's id on the source. Until it is removed, the topic is read-only."),
     boolean("ottla.schema.registry.managed").default_to("false").internal()
         .doc("Set on _schemas by the schema registry or `ottla schema take-over`: only this cluster's registry writes it."),
     boolean("ottla.schema.registry.restoring").default_to("false").internal()

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ottla_types::{Timestamp, TopicId};
 
+use super::mirror::stored_retention;
 use super::{GroupShard, Phase};
 use crate::api::{
     EndTransaction, GroupError, OffsetCommit, OffsetCommitPartition, OffsetCommitTopicResult,
@@ -38,7 +39,9 @@ impl GroupShard {
         producer: Option<TransactionProducer>,
         token: Token,
     ) {
-        let creates_group = match self.check_commit(now, &request, producer.is_some()) {
+        let checked = self.check_mirror_commit(&request);
+        let checked = checked.and_then(|()| self.check_commit(now, &request, producer.is_some()));
+        let creates_group = match checked {
             Ok(creates_group) => creates_group,
             Err(error) => {
                 let request = crate::api::Request::OffsetCommit(request);
@@ -333,7 +336,8 @@ fn offset_value(
         leader_epoch: partition.leader_epoch,
         metadata: partition.metadata.into(),
         committed_at: now.wall.timestamp(),
-        expires_at: retention.map(|duration| Timestamp(now.wall.plus(duration).as_millis())),
+        expires_at: retention
+            .map(|duration| Timestamp(now.wall.plus(stored_retention(duration)).as_millis())),
         topic_id,
     }
 }

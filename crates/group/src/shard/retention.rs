@@ -84,7 +84,9 @@ impl GroupShard {
     }
 
     fn is_expired(&self, value: &OffsetValue, start: RetentionStart, now: WallTime) -> bool {
-        if let Some(Timestamp(at)) = value.expires_at {
+        if let Some(Timestamp(at)) = value.expires_at
+            && !super::mirror::is_mirrored(value)
+        {
             return at <= now.as_millis();
         }
         let start = match start {

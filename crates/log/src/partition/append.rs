@@ -10,7 +10,9 @@ use ottla_types::{LeaderEpoch, Offset, ProducerId, Timestamp, WallTime};
 use super::PartitionLog;
 use crate::error::{AppendError, ReadError};
 use crate::prepare::{AppendOrigin, PreparedAppend};
-use crate::producer::{BatchMetadata, TransactionGuard, TransactionMarker, TransactionalWrite};
+use crate::producer::{
+    BatchMetadata, TransactionGuard, TransactionMarker, TransactionalWrite, is_mirrored,
+};
 use crate::recovery::remove_segment;
 use crate::segment::{OutgoingBatch, RollParams, Segment};
 use crate::storage::{Shortage, Storage, sync_dir_entries};
@@ -258,7 +260,7 @@ impl<S: Storage> PartitionLog<S> {
             return false;
         }
 
-        let Self { segments, location, producers, .. } = self;
+        let Self { segments, location, producers, first_own_epoch, .. } = self;
         let mut budget = 2 * PRODUCER_SCAN_BYTES;
         let newest = segments.iter().rev().take(PRODUCER_SCAN_SEGMENTS).take_while(|segment| {
             let has_budget = budget > 0;
@@ -271,7 +273,8 @@ impl<S: Storage> PartitionLog<S> {
             .iter_mut()
             .skip(older)
             .filter_map(|segment| segment.read_tail_headers(location, PRODUCER_SCAN_BYTES).ok());
-        producers.restore_batches(producer_id, &headers.flatten().collect::<Vec<_>>())
+        let own = headers.flatten().filter(|header| !is_mirrored(header, *first_own_epoch));
+        producers.restore_batches(producer_id, &own.collect::<Vec<_>>())
     }
 
     fn validate_producer(
@@ -448,14 +451,8 @@ impl<S: Storage> PartitionLog<S> {
         header: &BatchHeader,
         marker: Option<TransactionMarker>,
     ) {
-        match marker {
-            Some(marker) => {
-                if let Some(aborted) = self.producers.apply_marker(header, marker) {
-                    self.active_segment().append_aborted_txn(aborted);
-                }
-            }
-            None if !header.attributes.is_control() => self.producers.apply_batch(header),
-            None => {}
+        if let Some(aborted) = self.producers.apply(header, marker, self.first_own_epoch) {
+            self.active_segment().append_aborted_txn(aborted);
         }
     }
 

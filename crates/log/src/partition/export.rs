@@ -308,6 +308,7 @@ impl<S: Storage> PartitionLog<S> {
             without_producers: &[],
             end,
             limits,
+            first_own_epoch: self.first_own_epoch,
         };
         let earlier = &mut self.segments[..index];
         Ok(encode(&rebuild_producers(&self.location, earlier, &mut snapshots, rebuild)?))

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use ottla_record::format::HEADER_LEN;
-use ottla_record::{Batch, BatchHeader, Batches};
+use ottla_record::{Batch, BatchHeader, Batches, Patch};
 use ottla_types::{LeaderEpoch, Offset, WallTime};
 
 use super::PartitionLog;
@@ -14,12 +14,26 @@ use crate::segment::OutgoingBatch;
 use crate::storage::Storage;
 
 /// A complete batch with a verified checksum.
-struct ReplicatedBatch {
+pub(super) struct ReplicatedBatch {
     batch: Batch,
+    /// The header to write, if it differs from that in `batch`.
+    patched_header: Option<[u8; HEADER_LEN]>,
     /// The header with the actual maximum timestamp, because an old leader may have stored a wrong one.
     header: BatchHeader,
     /// The parsed marker, if the batch is a transaction marker.
     marker: Option<TransactionMarker>,
+}
+
+impl ReplicatedBatch {
+    /// Replaces the leader epoch, which the checksum does not cover.
+    pub(super) fn with_epoch(mut self, epoch: LeaderEpoch) -> Self {
+        let mut bytes = *self.batch.bytes().first_chunk().expect("a batch has a header");
+        Patch::set_offset_and_epoch(&mut bytes, self.header.base_offset, epoch);
+
+        self.header.leader_epoch = Some(epoch);
+        self.patched_header = Some(bytes);
+        self
+    }
 }
 
 impl<S: Storage> PartitionLog<S> {
@@ -101,6 +115,14 @@ impl<S: Storage> PartitionLog<S> {
 
         // Validate all batches before writing anything.
         let replicated = self.validate_replicated(records, max_epoch)?;
+        self.append_replicated(&replicated, now)
+    }
+
+    pub(super) fn append_replicated(
+        &mut self,
+        replicated: &[ReplicatedBatch],
+        now: WallTime,
+    ) -> Result<Option<AppendInfo>, AppendError> {
         let (Some(first), Some(last)) = (replicated.first(), replicated.last()) else {
             return Ok(None);
         };
@@ -115,7 +137,7 @@ impl<S: Storage> PartitionLog<S> {
             duplicate: false,
         };
 
-        let mut rest = replicated.as_slice();
+        let mut rest = replicated;
         while !rest.is_empty() {
             let (together, remaining) = rest.split_at(single_segment_batch_count(rest));
             self.write_replicated(together, now)?;
@@ -143,17 +165,28 @@ impl<S: Storage> PartitionLog<S> {
                 break;
             }
             let batch = Batch::parse_checked(batch.into_bytes())?;
-            let first = batch.header().base_offset;
-            if first < expected {
-                return Err(AppendError::UnexpectedOffset { first, end: expected });
-            }
-            expected = batch.header().next_offset();
-            let limits = &self.config.decompress_limits;
-            let marker = read_marker(&batch, limits)?;
-            let header = batch.header().with_corrected_max_timestamp(batch.bytes(), limits);
-            replicated.push(ReplicatedBatch { batch, header, marker });
+            let next = batch.header().next_offset();
+            replicated.push(self.check_replicated(batch, expected)?);
+            expected = next;
         }
         Ok(replicated)
+    }
+
+    /// `expected` is the lowest offset that the batch may have.
+    pub(super) fn check_replicated(
+        &self,
+        batch: Batch,
+        expected: Offset,
+    ) -> Result<ReplicatedBatch, AppendError> {
+        let first = batch.header().base_offset;
+        if first < expected {
+            return Err(AppendError::UnexpectedOffset { first, end: expected });
+        }
+
+        let limits = &self.config.decompress_limits;
+        let marker = read_marker(&batch, limits)?;
+        let header = batch.header().with_corrected_max_timestamp(batch.bytes(), limits);
+        Ok(ReplicatedBatch { batch, patched_header: None, header, marker })
     }
 
     fn write_replicated(
@@ -186,5 +219,6 @@ fn single_segment_batch_count(replicated: &[ReplicatedBatch]) -> usize {
 
 fn to_outgoing_batch(replicated: &ReplicatedBatch) -> OutgoingBatch<'_> {
     let (head, body) = replicated.batch.bytes().split_at(HEADER_LEN);
-    OutgoingBatch { header: replicated.header, header_bytes: head, body }
+    let header_bytes = replicated.patched_header.as_ref().map_or(head, |patched| patched);
+    OutgoingBatch { header: replicated.header, header_bytes, body }
 }

@@ -13,6 +13,7 @@ mod flush;
 mod follower;
 mod group_commit;
 mod health;
+mod mirror;
 mod read;
 mod relocate;
 mod restart;
@@ -50,6 +51,7 @@ pub use flush::{BulkFlush, FlushJob, PrefixSyncJob};
 use group_commit::JournalState;
 pub use group_commit::SyncPlan;
 use health::LogHealth;
+pub use mirror::NO_OWN_EPOCH;
 pub use read::FetchSlice;
 use read::ReadCursors;
 pub use relocate::{CopyJob, RelocateError, Relocation, future_dir_name};
@@ -88,6 +90,8 @@ pub struct PartitionLog<S: Storage> {
     /// offset up to which that file is valid.
     epochs_valid_to: Option<Offset>,
     producers: ProducerStateManager,
+    /// Batches with a lower leader epoch are mirrored.
+    first_own_epoch: LeaderEpoch,
     /// Offsets of the snapshot files, ascending.
     snapshots: Vec<Offset>,
     /// Whether files were created or deleted since the directory was last synced.
@@ -166,6 +170,7 @@ impl<S: Storage> PartitionLog<S> {
             epochs: parts.epochs,
             epochs_valid_to: None,
             producers: parts.producers,
+            first_own_epoch: LeaderEpoch::ZERO,
             snapshots: parts.snapshots,
             dir_unsynced: parts.dir_unsynced,
             flushing: Vec::new(),
@@ -381,7 +386,8 @@ impl<S: Storage> PartitionLog<S> {
         };
         let storage = Arc::clone(&self.location.storage);
         let dir = self.location.dir.clone();
-        Ok(UnrecoveredLog::open(storage, dir, info)?.tiered(self.is_tiered()))
+        let log = UnrecoveredLog::open(storage, dir, info)?;
+        Ok(log.tiered(self.is_tiered()).first_own_epoch(self.first_own_epoch))
     }
 
     /// Replaces this log with the recovered log of the same directory. A move in progress treats this as a truncation.
@@ -397,6 +403,7 @@ impl<S: Storage> PartitionLog<S> {
         recovered.last_full_truncation = self.last_full_truncation;
         recovered.config = Arc::clone(&self.config);
         recovered.set_tiering(self.local_retention());
+        recovered.set_first_own_epoch(self.first_own_epoch);
         *self = recovered;
     }
 

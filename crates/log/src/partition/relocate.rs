@@ -258,6 +258,7 @@ impl<S: Storage> Relocation<S> {
     ) -> Result<CopyJob<S>, RelocateError> {
         source.reject_if_failed().map_err(RelocateError::Source)?;
         self.future.set_config(Arc::clone(&source.config));
+        self.future.first_own_epoch = source.first_own_epoch;
         self.follow_truncations(source, now)?;
 
         // The last job's records were invalid. That is corruption, unless a truncation has changed them during the
@@ -424,6 +425,7 @@ impl<S: Storage> Relocation<S> {
     fn inherit_underived_state(&mut self, source: &PartitionLog<S>) -> Result<(), RelocateError> {
         let future = &mut *self.future;
         future.producers = source.producers.clone();
+        future.first_own_epoch = source.first_own_epoch;
 
         future.epochs = source.epochs.clone();
         future.epochs.set_checkpoint_stale(true);

@@ -215,6 +215,7 @@ impl<S: Storage> PartitionLog<S> {
                 &mut producers,
                 false,
                 limits,
+                self.first_own_epoch,
             )?;
         }
 

@@ -230,6 +230,7 @@ impl<S: Storage> PartitionLog<S> {
             without_producers: &[],
             end,
             limits: &config.decompress_limits,
+            first_own_epoch: self.first_own_epoch,
         };
         let replayed =
             rebuild_producers(location, &mut segments[..=at], &mut snapshots.clone(), rebuild);

@@ -171,6 +171,15 @@ impl<S: Storage> PartitionLog<S> {
         })
     }
 
+    /// The size of the closed segments that wait for their remote copy, among those that end at or before `end`.
+    pub fn uncopied_bytes(&self, end: Offset) -> u64 {
+        let Some(tiering) = &self.tiering else { return 0 };
+        let is_waiting =
+            |it: &ClosedSegment| tiering.copied_to < it.offsets.end && it.offsets.end <= end;
+
+        self.closed_segments().filter(is_waiting).map(|it| it.bytes).sum()
+    }
+
     /// Records that `offsets` have a remote copy, whose last record has leader epoch `last_epoch`. This replaces the
     /// previous report. A range that does not match the log, which may have been truncated since the caller read it,
     /// counts as no copy.

@@ -163,6 +163,7 @@ impl<S: Storage> PartitionLog<S> {
                 without_producers: &[],
                 end,
                 limits: &self.config.decompress_limits,
+                first_own_epoch: self.first_own_epoch,
             },
         )?;
         Ok(())

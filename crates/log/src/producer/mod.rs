@@ -13,12 +13,13 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::time::Duration;
 
 use ottla_record::BatchHeader;
-use ottla_types::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp, WallTime};
+use ottla_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp, WallTime};
 
 use crate::compact::ProducerLastRecord;
 use crate::error::AppendError;
 use crate::txn_index::AbortedTransaction;
 
+pub(crate) use ownerless::is_mirrored;
 pub(crate) use snapshot::{decode, encode};
 use verification::PendingVerifications;
 pub use verification::{TransactionGuard, TransactionalWrite};
@@ -332,6 +333,26 @@ impl ProducerStateManager {
             return Err(AppendError::CoordinatorFenced { producer_id, epoch, current });
         }
         Ok(())
+    }
+
+    /// Updates the state for an appended batch, which is `marker` if it ends a transaction. Returns that transaction if it
+    /// was aborted.
+    pub(crate) fn apply(
+        &mut self,
+        header: &BatchHeader,
+        marker: Option<TransactionMarker>,
+        first_own_epoch: LeaderEpoch,
+    ) -> Option<AbortedTransaction> {
+        let is_mirrored = is_mirrored(header, first_own_epoch);
+
+        match marker {
+            Some(marker) if is_mirrored => return self.apply_mirrored_marker(header, marker),
+            Some(marker) => return self.apply_marker(header, marker),
+            None if header.attributes.is_control() => {}
+            None if is_mirrored => self.apply_mirrored_batch(header),
+            None => self.apply_batch(header),
+        }
+        None
     }
 
     /// Updates the state for an appended data batch.

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use ottla_record::BatchError;
-use ottla_types::{Offset, TopicId};
+use ottla_types::{LeaderEpoch, Offset, TopicId};
 
 use crate::batch_scanner::find_batch_after;
 use crate::epochs::LeaderEpochs;
@@ -41,6 +41,7 @@ pub(super) struct RecoveryPlanner<S: Storage> {
     pub(super) replaceable_from: Option<Offset>,
     pub(super) accepts_unknown_transactions: bool,
     pub(super) is_tiering_unknown: bool,
+    pub(super) first_own_epoch: LeaderEpoch,
     segments: Vec<Segment<S::File>>,
     // Segments with missing indexes, or indexes of an invalid length.
     unindexed: Vec<Offset>,
@@ -96,6 +97,7 @@ impl<S: Storage> RecoveryPlanner<S> {
             replaceable_from: None,
             accepts_unknown_transactions: false,
             is_tiering_unknown: false,
+            first_own_epoch: LeaderEpoch::ZERO,
             info,
             segments: listing.segments,
             unindexed: listing.unindexed,
@@ -500,6 +502,7 @@ impl<S: Storage> RecoveryPlanner<S> {
             without_producers: &self.without_producers,
             end: offsets.end,
             limits: &info.config.decompress_limits,
+            first_own_epoch: self.first_own_epoch,
         };
 
         let replayed = rebuild_lost_txn_indexes(location, segments, &mut snapshots, lost, replay)

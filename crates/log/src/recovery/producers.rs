@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ottla_record::DecompressLimits;
-use ottla_types::Offset;
+use ottla_types::{LeaderEpoch, Offset};
 
 use super::OpenInfo;
 use super::plan::RecoveryStep;
@@ -28,6 +28,7 @@ pub(crate) struct ProducerRebuildArgs<'a> {
     /// The log end offset.
     pub(crate) end: Offset,
     pub(crate) limits: &'a DecompressLimits,
+    pub(crate) first_own_epoch: LeaderEpoch,
     /// The state to start from if no snapshot is usable; see [`replace_lost_start_snapshot`].
     pub(crate) initial: Option<&'a ProducerStateManager>,
 }
@@ -203,6 +204,7 @@ fn replay_from<S: Storage>(
                 &mut producers,
                 rebuild_txn_index,
                 rebuild.limits,
+                rebuild.first_own_epoch,
             )?;
         }
         if rebuild_txn_index {
@@ -308,6 +310,7 @@ pub(crate) fn replay_segment<S: Storage>(
     producers: &mut ProducerStateManager,
     rebuild_txn_index: bool,
     limits: &DecompressLimits,
+    first_own_epoch: LeaderEpoch,
 ) -> Result<(), ReadError> {
     let file = segment.file(location)?;
     let mut window = ReadWindow::default();
@@ -327,13 +330,13 @@ pub(crate) fn replay_segment<S: Storage>(
         }
 
         if !header.attributes.is_control() {
-            producers.apply_batch(&read_corrected_header(&*file, base, &located)?);
+            producers.apply(&read_corrected_header(&*file, base, &located)?, None, first_own_epoch);
             continue;
         }
 
         let batch = read_batch(&*file, base, &located)?;
         let Ok(Some(marker)) = read_marker(&batch, limits) else { continue };
-        let aborted = producers.apply_marker(&header, marker);
+        let aborted = producers.apply(&header, Some(marker), first_own_epoch);
         if rebuild_txn_index && let Some(aborted) = aborted {
             segment.append_aborted_txn(aborted);
         }

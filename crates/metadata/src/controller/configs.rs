@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_types::{ErrorCode, NodeId, TopicName};
 
 use super::broker_modes;
+use super::mirror_topics::check_mirror_topic_configs;
 use super::op::ControllerOperation;
 use super::request::{AlterConfigs, ApiError, ConfigOp, Outcome, ReplaceConfigs, Response};
 use super::topics::TIER_SOURCE;
@@ -66,9 +67,10 @@ impl ControllerOperation<'_> {
                 continue;
             }
 
-            let changes = self.replacement_changes(resource, configs);
+            let mut changes = self.replacement_changes(resource, configs);
             let outcome = self
-                .check_schemas_topic_replacement(resource, &changes)
+                .keep_mirror_configs(resource, &mut changes)
+                .and_then(|()| self.check_schemas_topic_replacement(resource, &changes))
                 .and_then(|()| self.check_config(resource, &changes, origin));
             if outcome.is_ok() {
                 records.extend(config_records(resource, &changes));
@@ -104,6 +106,8 @@ impl ControllerOperation<'_> {
         if validate_only {
             return;
         }
+        self.enable_mirroring_for(&records);
+
         let cleared = self.build_clear_elr_records(&records);
         for record in records {
             self.push(record);
@@ -164,8 +168,18 @@ impl ControllerOperation<'_> {
             }
         }
 
+        let mut partitions = Vec::new();
+        match resource.kind {
+            ConfigKind::Topic => {
+                partitions = self.expand_mirror_changes(&resource.name, &mut changes, origin)?
+            }
+            ConfigKind::Broker => self.check_mirror_definitions(resource, &changes)?,
+            _ => {}
+        }
+
         self.check_config(resource, &changes, origin)?;
         let mut records = config_records(resource, &changes);
+        records.extend(partitions);
         if origin == ConfigOrigin::Creation {
             records.extend(self.build_clear_elr_records(&records));
         }
@@ -258,6 +272,7 @@ impl ControllerOperation<'_> {
         }
 
         self.check_schemas_topic_configs(resource, &merged)?;
+        check_mirror_topic_configs(&merged)?;
         if newly_created { Ok(()) } else { self.check_resource_exists(resource) }
     }
 

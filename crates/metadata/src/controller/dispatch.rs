@@ -1,7 +1,7 @@
 //! Dispatches each request to its handler, and decides whether its records may be split.
 
 use super::op::ControllerOperation;
-use super::request::{ApiError, Request, Response};
+use super::request::{AlterConfigs, ApiError, Request, Response};
 
 /// Whether an operation's records may be split across batches.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -62,6 +62,8 @@ pub(super) fn split_policy(request: &Request) -> SplitPolicy {
         Request::CreateTopics(_) => SplitPolicy::Transaction,
         // Disabling ELR changes every offline partition.
         Request::UpdateFeatures(_) => SplitPolicy::Transaction,
+        // The promotion or cut of a mirror changes every partition of its topic.
+        Request::AlterConfigs(request) if changes_mirror(request) => SplitPolicy::Transaction,
         Request::RegisterController(_)
         | Request::DeleteTopics(_)
         | Request::CreatePartitions(_)
@@ -78,4 +80,9 @@ pub(super) fn split_policy(request: &Request) -> SplitPolicy {
         | Request::RenewToken(_)
         | Request::ExpireToken(_) => SplitPolicy::Never,
     }
+}
+
+fn changes_mirror(request: &AlterConfigs) -> bool {
+    let mut ops = request.resources.iter().flat_map(|(_, ops)| ops);
+    ops.any(|(name, _)| name.starts_with(crate::mirror::PREFIX))
 }

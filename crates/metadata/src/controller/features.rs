@@ -10,6 +10,7 @@ use super::op::ControllerOperation;
 use super::request::{ApiError, Outcome, Response, UpdateFeatures};
 use crate::features::{Feature, METADATA_VERSION, MetadataVersion, VersionRange};
 use crate::generated::FeatureLevelRecord;
+use crate::mirror;
 
 /// The upgrade type codes in UpdateFeatures requests.
 const UPGRADE: i8 = 1;
@@ -50,6 +51,10 @@ impl ControllerOperation<'_> {
                 Some(0) => self.move_elrs_to_isrs(),
                 Some(_) => self.set_elr_required_configs(),
                 None => {}
+            }
+
+            if updates.get(mirror::FEATURE).is_some_and(|(level, _)| *level == 0) {
+                self.remove_mirror_configs();
             }
 
             // `kraft.version` has no feature record: the quorum stores it.
@@ -109,6 +114,10 @@ impl ControllerOperation<'_> {
             return Ok(());
         }
 
+        if name == mirror::FEATURE {
+            return self.mirror_level_obstacle(level).map_or(Ok(()), |reason| invalid(&reason));
+        }
+
         let Some(feature) = Feature::from_name(name) else {
             return invalid(&format!("Feature {name} not found."));
         };
@@ -140,7 +149,7 @@ impl ControllerOperation<'_> {
     }
 
     /// The reason why some node does not support this level; `None` if all nodes do.
-    fn unsupported_reason(&self, name: &str, level: i16) -> Option<String> {
+    pub(super) fn unsupported_reason(&self, name: &str, level: i16) -> Option<String> {
         let check = |node_name: String, features: &BTreeMap<String, VersionRange>| {
             let range = features.get(name).copied().unwrap_or(VersionRange::DISABLED);
             match (range.contains(level), range.max) {

@@ -14,6 +14,8 @@ mod crash_detector;
 mod dispatch;
 mod election_hints;
 mod features;
+mod mirror_topics;
+mod mirrors;
 mod offline_elrs;
 mod op;
 mod partition_change;

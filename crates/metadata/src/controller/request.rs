@@ -518,6 +518,11 @@ pub trait ConfigRules: Send {
 
     /// All effective topic configs, by name.
     fn topic_configs(&self, layers: TopicLayers<'_>) -> Vec<EffectiveConfig>;
+
+    /// The value that a broker config is set to on this node; `None` if it has its default.
+    fn broker_config(&self, name: &str, layers: TopicLayers<'_>) -> Option<String> {
+        layers.broker.get(name).or_else(|| layers.every_broker.get(name)).cloned()
+    }
 }
 
 /// The layers of dynamic configs, which override the broker's properties file and the defaults.

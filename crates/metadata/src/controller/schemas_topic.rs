@@ -75,6 +75,8 @@ impl ControllerOperation<'_> {
             format!(
                 "a complete topic, but `ottla tier restore` has not finished ({RESTORING}); repeat that command"
             )
+        } else if configs.contains_key(crate::mirror::SOURCE) {
+            "a topic that is not a mirror; promote it first, or run `ottla schema hand-back` before it becomes one".to_owned()
         } else if policy != Some("compact") {
             "cleanup.policy=compact".to_owned()
         } else if is_true(configs, "unclean.leader.election.enable") {

@@ -20,6 +20,7 @@ use super::request::{
 use super::schemas_topic::check_schemas_partitions;
 use crate::generated::{RemoveTopicRecord, TopicRecord};
 use crate::image::{ConfigResource, LeaderRecovery, PartitionState};
+use crate::mirror::MirrorTopic;
 
 /// Maximum number of partitions that one request may create.
 const PARTITIONS_MAX: u64 = 10_000;
@@ -138,12 +139,17 @@ impl ControllerOperation<'_> {
         let elr_enabled = self.image.elr_enabled();
         let mut state = state.clone();
         let topic = self.image.topic_by_id(id).map(|it| ConfigResource::topic(it.name.as_str()));
-        if topic
-            .and_then(|it| self.image.config(&it))
-            .is_some_and(|it| it.contains_key(TIER_SOURCE))
-        {
+        let configs = topic.and_then(|it| self.image.config(&it));
+
+        if configs.is_some_and(|it| it.contains_key(TIER_SOURCE)) {
             state.leader_epoch = state.leader_epoch.max(FIRST_EPOCH_AFTER_IMPORT);
         }
+        // In a lower epoch, its batches would count as mirrored, or as written before a cut.
+        if let Some(mirror) = configs.and_then(|it| MirrorTopic::from_configs(it)) {
+            let first = mirror.own_epoch.unwrap_or_else(|| mirror.cut_epoch(partition));
+            state.leader_epoch = state.leader_epoch.max(first);
+        }
+
         self.push(state.to_record(id, partition, self.version, elr_enabled));
     }
 

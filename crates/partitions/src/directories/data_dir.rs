@@ -176,6 +176,8 @@ pub(super) struct FoundLog {
     /// Whether the partition has replicas on other brokers.
     pub(super) is_replicated: bool,
     pub(super) is_tiered: bool,
+    /// Batches with a lower leader epoch are mirrored.
+    pub(super) first_own_epoch: ottla_types::LeaderEpoch,
     /// Whether the log is known to have lost bytes, in which case gaps between its segments are not attributed to
     /// compaction.
     pub(super) has_shrunk: bool,

@@ -114,6 +114,7 @@ impl<S: Storage> LogDirectories<S> {
                     future,
                     is_replicated: request.state.replicas.len() > 1,
                     is_tiered: request.config.tiering.is_some(),
+                    first_own_epoch: request.config.first_own_epoch(),
                     has_shrunk: false,
                     has_changed: false,
                 });
@@ -171,6 +172,7 @@ impl<S: Storage> LogDirectories<S> {
         }
 
         let log = log.tiered(config.tiering.is_some()).after_power_loss();
+        let log = log.first_own_epoch(config.first_own_epoch());
         let (recovered, _) = log.recover().map_err(report)?;
         Ok(recovered)
     }

@@ -1,10 +1,9 @@
 //! Truncates follower logs. The checkpoints are lowered first, so that a crash never leaves a checkpoint that refers to
 //! removed records.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ottla_log::{Checkpoint, RestartState, Storage};
+use ottla_log::{RestartState, Storage};
 use ottla_replica::Position;
 use ottla_types::Offset;
 
@@ -107,17 +106,7 @@ impl<S: Storage> LogDirectories<S> {
             }
         }
 
-        // The first segment of a tiered log does not show where it starts. After a crash with an older checkpoint, it
-        // would adopt remote segments that may not precede the records that it is about to fetch.
-        let mut dir_indexes = BTreeSet::new();
-        for partition in &tiered {
-            dir_indexes.extend(self.move_target(partition));
-            dir_indexes.insert(partition.dir_index());
-        }
-        for dir_index in dir_indexes {
-            self.write_checkpoint(Checkpoint::LogStarts, dir_index);
-        }
-
+        self.checkpoint_tiered_starts(&tiered);
         failed
     }
 

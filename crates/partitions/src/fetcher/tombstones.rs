@@ -45,11 +45,24 @@ impl<S: Storage> FetcherTask<S> {
         outdated
     }
 
+    fn is_in_isr(&self, partition: &Partition<S>) -> bool {
+        let image = self.node.image.load();
+        let (topic, index) = partition.id();
+        let state = image.topic_by_id(topic).and_then(|topic| topic.partitions.get(&index));
+
+        state.is_some_and(|state| state.isr.contains(&self.node.id()))
+    }
+
     async fn may_have_missed_tombstones(
         &mut self,
         partition: &Partition<S>,
         sent: &Position,
     ) -> Result<bool, ClientError> {
+        // These gaps come from the source's compaction. The leader keeps its tombstones for a replica that is in sync.
+        if partition.has_mirrored_batches() && self.is_in_isr(partition) {
+            return Ok(false);
+        }
+
         // The leader does not know what it has removed before its last start. The age of this log decides about that.
         let is_old = partition
             .is_older_than_delete_retention(self.node.clock.wall())

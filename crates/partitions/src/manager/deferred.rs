@@ -71,6 +71,20 @@ impl<S: Storage> ReplicaManager<S> {
         is_stuck
     }
 
+    /// Call this before a partition gets a new leader epoch, because a mirror's configs say what that epoch means.
+    pub(super) fn apply_deferred_config(
+        &self,
+        partition: &Arc<Partition<S>>,
+        image: &ClusterImage,
+    ) {
+        let is_outdated = self.deferred.lock().outdated.contains(&partition.id());
+
+        if is_outdated && image.mirror_topic(partition.topic()).is_some() {
+            let mut configs = PartitionConfigCache::default();
+            partition.set_config(configs.for_topic(&self.node, image, partition.topic()));
+        }
+    }
+
     pub(crate) fn retry_deferred_metadata(&self) {
         let deferred = self.deferred.lock();
         if !deferred.states.is_empty() || !deferred.outdated.is_empty() {

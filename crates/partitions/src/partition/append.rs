@@ -12,7 +12,6 @@ use ottla_record::Compression;
 use ottla_replica::{Changes, NotEnoughReplicas, Replica};
 use ottla_types::{ErrorCode, Offset, Timestamp, WallTime};
 
-use super::import::read_only_rejection;
 use super::{Partition, PartitionConfig, PartitionInner};
 use crate::error_code;
 use crate::rejection::Rejection;
@@ -133,16 +132,17 @@ impl<S: Storage> Partition<S> {
     ) -> InlineVec<Result<AppendResult, Rejection>> {
         let config = self.config.load();
         if config.is_read_only() {
-            return batches.map(|_| Err(read_only_rejection())).collect();
+            return batches.map(|_| Err(config.read_only_rejection())).collect();
         }
-        if config.is_managed_by_registry {
-            return batches.map(|batch| self.append_conditionally(batch, &config, now)).collect();
-        }
-        if config.tiering.is_some()
+        if config.may_have_ownerless_transactions()
             && let Err(code) = self.abort_ownerless_transactions(now)
         {
             return batches.map(|_| Err(code.into())).collect();
         }
+        if config.is_managed_by_registry {
+            return batches.map(|batch| self.append_conditionally(batch, &config, now)).collect();
+        }
+
         let prepared = batches.map(|batch| self.prepare_client_batch(batch, &config, now));
 
         // Brokers write this topic with Produce requests.
@@ -217,10 +217,10 @@ impl<S: Storage> Partition<S> {
     ) -> Result<Option<TransactionGuard>, Rejection> {
         let config = self.config.load();
         if config.is_read_only() {
-            return Err(read_only_rejection());
+            return Err(config.read_only_rejection());
         }
         // A marker would invalidate the guard.
-        if config.tiering.is_some() {
+        if config.may_have_ownerless_transactions() {
             self.abort_ownerless_transactions(now)?;
         }
         let mut state = self.lock_unless_hung()?;
@@ -244,8 +244,10 @@ impl<S: Storage> Partition<S> {
             AppendOrigin::Marker { .. } if config.is_read_only() => {
                 return Err(ErrorCode::UnsupportedForMessageFormat.into());
             }
-            _ if config.is_read_only() => return Err(read_only_rejection()),
-            _ if config.tiering.is_some() => self.abort_ownerless_transactions(now)?,
+            _ if config.is_read_only() => return Err(config.read_only_rejection()),
+            _ if config.may_have_ownerless_transactions() => {
+                self.abort_ownerless_transactions(now)?
+            }
             _ => {}
         }
         let prepared = config

@@ -60,6 +60,7 @@ impl<S: Storage> Partition<S> {
         self.config.store(config.clone());
         let PartitionInner { replica: Some(replica), waiting, .. } = &mut *state else { return };
         replica.log_mut().set_tiering(config.tiering.map(|it| it.local));
+        replica.log_mut().set_first_own_epoch(config.first_own_epoch());
         // Followers must learn if that has moved the log start offset.
         waiting.replicas.mark_changed();
         let changes = replica.set_settings(config.commit_settings(), config.log.clone());

@@ -4,28 +4,42 @@ use std::sync::Arc;
 
 use ottla_log::{AppendOrigin, LogError, RestartState, Storage};
 use ottla_record::TransactionMarker;
+use ottla_replica::Changes;
 use ottla_tier::{FIRST_OWN_EPOCH, Mode};
 use ottla_types::{ErrorCode, Offset, ProducerEpoch, WallTime};
 
 use super::append::notify_followers;
+use super::mirror::mirror_rejection;
 use super::{ANY_EPOCH, Partition, PartitionConfig, leader_replica};
 use crate::error_code;
 use crate::rejection::Rejection;
 
 impl PartitionConfig {
-    pub(super) fn is_read_only(&self) -> bool {
+    fn is_import(&self) -> bool {
         self.tiering.is_some_and(|it| it.policy.mode == Mode::ReadOnly)
+    }
+
+    pub(super) fn is_read_only(&self) -> bool {
+        self.is_import() || self.is_mirror()
+    }
+
+    /// Whether the log may have transactions that began in another cluster.
+    pub(super) fn may_have_ownerless_transactions(&self) -> bool {
+        self.tiering.is_some() || self.mirror.is_some()
+    }
+
+    pub(super) fn read_only_rejection(&self) -> Rejection {
+        if let Some(topic) = self.mirror.as_deref().filter(|it| !it.is_promoted()) {
+            return mirror_rejection(topic);
+        }
+
+        let text = "the topic is read-only, because ottla.tier.source is set; see `ottla tier restore --help`";
+        Rejection::with_static_message(ErrorCode::PolicyViolation, text)
     }
 }
 
-pub(super) fn read_only_rejection() -> Rejection {
-    let text =
-        "the topic is read-only, because ottla.tier.source is set; see `ottla tier restore --help`";
-    Rejection::with_static_message(ErrorCode::PolicyViolation, text)
-}
-
 impl<S: Storage> Partition<S> {
-    /// Whether the topic has `ottla.tier.source`.
+    /// Whether the topic has `ottla.tier.source` or `ottla.mirror.source`.
     pub fn is_read_only(&self) -> bool {
         self.config.load().is_read_only()
     }
@@ -42,7 +56,7 @@ impl<S: Storage> Partition<S> {
         let replica = leader_replica(&mut state.replica, ANY_EPOCH)?;
 
         // Checked under the lock, so that nothing is imported after the first append.
-        if !self.is_read_only() {
+        if !self.config.load().is_import() {
             return Ok(());
         }
         if replica.role().epoch() < FIRST_OWN_EPOCH {
@@ -84,8 +98,9 @@ impl<S: Storage> Partition<S> {
         }
     }
 
-    /// On the leader of a writable partition, aborts the transactions that were open at the end of the imported records.
-    /// Their outcome was not in the bucket, and a new producer with the same id must not continue them.
+    /// On the leader of a writable partition, aborts the transactions that were open at the end of the imported or
+    /// mirrored records. Their outcome is unknown, and a new producer with the same id must not continue them. A promotion's
+    /// gap comes first.
     pub fn abort_ownerless_transactions(self: &Arc<Self>, now: WallTime) -> Result<(), ErrorCode> {
         let mut state = self.lock_unless_hung()?;
         let config = self.config.load();
@@ -103,14 +118,28 @@ impl<S: Storage> Partition<S> {
         };
         let markers: Option<Vec<_>> = replica.log().ownerless_transactions().map(abort).collect();
         let markers = markers.ok_or(ErrorCode::UnknownServerError)?;
-        if markers.is_empty() || config.is_read_only() {
+        if config.is_read_only() {
             return Ok(());
+        }
+        // A promotion's config arrives just before its leader epoch.
+        if replica.role().epoch() < config.first_own_epoch() {
+            return Err(ErrorCode::NotLeaderOrFollower);
         }
 
         let before = replica.log().end_offset();
-        let (results, changes) =
-            replica.append(&markers, now).ok_or(ErrorCode::NotLeaderOrFollower)?;
-        let failure = results.into_iter().find_map(Result::err);
+        let (failure, changes) = match Self::append_promotion_gap(replica, &config, now) {
+            Ok(None) if markers.is_empty() => return Ok(()),
+            Ok(gap) => {
+                let (results, changes) =
+                    replica.append(&markers, now).ok_or(ErrorCode::NotLeaderOrFollower)?;
+                let committed = changes.committed.or_else(|| gap?.committed);
+                (
+                    results.into_iter().find_map(Result::err),
+                    Changes { grown: true, committed, ..changes },
+                )
+            }
+            Err(error) => (Some(error), Changes::default()),
+        };
         if let Some(error) = &failure {
             self.handle_append_error(&mut state, error);
         }
@@ -124,7 +153,9 @@ impl<S: Storage> Partition<S> {
         if failure.is_some() {
             return Err(ErrorCode::KafkaStorageError);
         }
-        tracing::warn!(partition = %self.topic_partition, count = markers.len(), "aborted the transactions that were open at the end of the restored records");
+        if !markers.is_empty() {
+            tracing::warn!(partition = %self.topic_partition, count = markers.len(), "aborted the transactions that were open at the end of the restored or mirrored records");
+        }
         Ok(())
     }
 }

@@ -177,7 +177,7 @@ impl<S: Storage> Partition<S> {
             return Err(ErrorCode::OffsetOutOfRange);
         }
         let config = replica.log().config();
-        if config.compact && !config.delete {
+        if (config.compact && !config.delete) || self.is_mirror() {
             return Err(ErrorCode::PolicyViolation);
         }
         let start =

@@ -390,8 +390,10 @@ impl<S: Storage> Partition<S> {
         waiting.on_truncated(end);
         self.high_watermark.store(replica.high_watermark().0, Ordering::Release);
         let partition = &self.topic_partition;
-        if removed && lost > 0 {
+        if removed && lost > 0 && !self.is_mirror() {
             tracing::warn!(%partition, %end, %before, lost, "truncated committed records, after an unclean leader election or to replicate a compacted log again");
+        } else if removed && lost > 0 {
+            tracing::warn!(%partition, %end, %before, lost, "truncated mirrored records, which are fetched again");
         } else if removed {
             tracing::info!(%partition, %end, %before, "truncated uncommitted records");
         }

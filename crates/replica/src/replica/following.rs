@@ -220,7 +220,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Applies a truncation. Apart from log recovery, this is the only place where the high watermark moves backward.
-    fn apply_truncation(
+    pub(super) fn apply_truncation(
         &mut self,
         truncate: impl FnOnce(&mut PartitionLog<S>) -> Result<(), LogError>,
     ) -> Result<TruncationOutcome, LogError> {

@@ -32,13 +32,18 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Appends batches as the leader and returns one result per batch, or `None` if this broker is not the leader.
+    /// Appends batches as the leader and returns one result per batch. Returns `None` if this broker is not the leader, or
+    /// its epoch is still one for [mirrored batches](Self::append_mirrored).
     pub fn append(
         &mut self,
         batches: &[PreparedAppend],
         now: WallTime,
     ) -> Option<(InlineVec<Result<AppendInfo, AppendError>>, Changes)> {
         let epoch = self.leader()?.epoch();
+        if epoch < self.log.first_own_epoch() {
+            return None;
+        }
+
         let results = self.log.append_batches(batches, epoch, now);
         let grown = results.iter().flatten().any(|info| !info.duplicate);
         let changes = if grown { self.advance_high_watermark() } else { Changes::default() };

@@ -49,7 +49,8 @@ pub(crate) fn incremental_alter(
                 // Parsing cannot fail, because the request is not malformed.
                 let ops = parse_config_ops(resource).unwrap_or_default();
                 let config_resource = ConfigResource::new(kind, &*resource.resource_name);
-                match authorize_resource(ctx, &config_resource) {
+                let authorized = authorize_resource(ctx, &config_resource);
+                match authorized.and_then(|()| authorize_mirror_changes(ctx, &ops)) {
                     Ok(()) => resources.push((config_resource, ops)),
                     Err(error) => rejected.push((resource_key, error_fields(&error))),
                 }
@@ -99,6 +100,21 @@ fn authorize_resource(ctx: &RequestContext, resource: &ConfigResource) -> Outcom
         true => Ok(()),
         false => Err(code.into()),
     }
+}
+
+/// A mirror makes brokers send secrets to an address, and a promotion can lose records. The controller accepts no such
+/// change in AlterConfigs.
+fn authorize_mirror_changes(ctx: &RequestContext, ops: &[(String, ConfigOp)]) -> Outcome {
+    let changes_mirror =
+        ops.iter().any(|(name, _)| name.starts_with(ottla_metadata::mirror::PREFIX));
+
+    if changes_mirror
+        && !ctx.permissions.allows(Operation::Alter, ResourceType::Cluster, CLUSTER_NAME)
+    {
+        let text = "Changing ottla.mirror.* requires the Alter operation on the cluster.";
+        return Err(ApiError::new(ErrorCode::ClusterAuthorizationFailed, text));
+    }
+    Ok(())
 }
 
 /// A resource's config operations, each with its config name. Returns `None` if an operation code is unknown, or if an

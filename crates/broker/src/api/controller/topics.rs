@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use ottla_auth::{CLUSTER_NAME, Operation, ResourceType};
 use ottla_codec::Str;
 use ottla_config::TopicTieringConfig;
-use ottla_metadata::ClusterImage;
 use ottla_metadata::controller::{
     ApiError, CreatePartitions, CreateTopics, CreatedTopic, DeletedTopic, MorePartitions, NewTopic,
     NewTopicInfo, Outcome, Request, Response, TopicSelector,
 };
+use ottla_metadata::{ClusterImage, mirror};
 use ottla_protocol::create_partitions_response::CreatePartitionsTopicResult;
 use ottla_protocol::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
 use ottla_protocol::delete_topics_response::DeletableTopicResult;
@@ -39,9 +39,11 @@ pub(crate) fn create(
         |name| may_create_any || permissions.allows(Operation::Create, ResourceType::Topic, name),
     );
 
-    // Such a topic can expose the records of any other topic in the bucket.
+    // Such a topic can expose the records of any other topic in the bucket, or on a mirror's source.
+    let is_restricted =
+        |name: &str| name == TopicTieringConfig::SOURCE || name.starts_with(mirror::PREFIX);
     let is_denied_import = |topic: &mut create_topics_request::CreatableTopic| {
-        topic.configs.iter().any(|config| config.name == TopicTieringConfig::SOURCE)
+        topic.configs.iter().any(|config| is_restricted(&config.name))
             && !permissions.allows(Operation::Alter, ResourceType::Cluster, CLUSTER_NAME)
     };
     let denied_imports: Vec<Str> = request
@@ -71,7 +73,7 @@ pub(crate) fn create(
 
         let error = ApiError::new(ErrorCode::TopicAuthorizationFailed, "Authorization failed.");
         topics.extend(denied.into_iter().map(|name| error_result(name, &error)));
-        let text = "Setting ottla.tier.source requires the Alter operation on the cluster.";
+        let text = "Setting ottla.tier.source or ottla.mirror.* requires the Alter operation on the cluster.";
         let error = ApiError::new(ErrorCode::ClusterAuthorizationFailed, text);
         topics.extend(denied_imports.into_iter().map(|name| error_result(name, &error)));
 
@@ -293,6 +295,17 @@ pub(crate) fn create_partitions(
         |name| ctx.permissions.allows(Operation::Alter, ResourceType::Topic, name),
     );
 
+    // A mirror follows its source's partition count. The client id only tells the mirror from an administrator.
+    let image = parts.node.image.load();
+    let is_mirror = |name: &str| image.mirror_topic(name).is_some_and(|it| !it.is_promoted());
+    let is_from_mirror = ottla_mirroring::is_own_client_id(ctx.client_id_or_empty())
+        && ctx.permissions.allows_silently(Operation::Alter, ResourceType::Cluster, CLUSTER_NAME);
+    let mirrors = remove_unauthorized(
+        &mut request.topics,
+        |topic| &topic.name,
+        |name| is_from_mirror || !is_mirror(name),
+    );
+
     let names: Vec<Str> = request.topics.iter().map(|topic| topic.name.detached()).collect();
     let topics = request
         .topics
@@ -323,6 +336,13 @@ pub(crate) fn create_partitions(
 
         let denied_result = |name| (name, Err(ErrorCode::TopicAuthorizationFailed.into()));
         results.extend(denied.into_iter().map(denied_result));
+
+        let text = "The topic is a mirror, so it gets its partitions from the source.";
+        results.extend(
+            mirrors
+                .into_iter()
+                .map(|name| (name, Err(ApiError::new(ErrorCode::PolicyViolation, text)))),
+        );
 
         let results = results.into_iter().map(|(name, result)| {
             let (error_code, error_message) = outcome_fields(&result);

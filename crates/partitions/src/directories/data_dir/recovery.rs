@@ -56,6 +56,7 @@ impl<S: Storage> DataDir<S> {
             }
             // A `FoundLog` has never been served by this process.
             let log = log.after_journal_replay().tiered(found.is_tiered).compacted_to(compacted_to);
+            let log = log.first_own_epoch(found.first_own_epoch);
             // Replication restores what an automatic repair truncates, but not the aborts of remote records.
             let log = log.checkpointed_at(checkpointed).accepting_unknown_transactions(false);
             let log = if may_have_lost_writes { log.after_power_loss() } else { log };

@@ -1,0 +1,230 @@
+//! Decides which of the source's ACLs a mirror adds and removes.
+//!
+//! Only literal ACLs are added: a prefix or a wildcard would also open this cluster's own resources.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_auth::{Acl, Operation, PatternType, Permission, ResourceType};
+
+/// The resources whose ACLs are copied.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct AclScope {
+    /// The mirrored topics that exist on the source.
+    pub topics: BTreeSet<String>,
+    /// The groups with offsets in them.
+    pub groups: BTreeSet<String>,
+    /// The transactional ids that the source knows.
+    pub transactional_ids: BTreeSet<String>,
+    /// The topics that have been promoted. Their ACLs belong to this cluster.
+    pub promoted_topics: BTreeSet<String>,
+    /// The principal on this cluster for one on the source.
+    pub principals: BTreeMap<String, String>,
+}
+
+/// The changes to this cluster's ACLs. Apply them in the order of the fields, so that no step grants too much.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AclPlan {
+    /// The DENY ACLs to add.
+    pub add_denies: Vec<Acl>,
+    /// The ALLOW ACLs to remove.
+    pub remove_allows: Vec<Acl>,
+    /// The ALLOW ACLs to add.
+    pub add_allows: Vec<Acl>,
+    /// The DENY ACLs to remove.
+    pub remove_denies: Vec<Acl>,
+    /// The ACLs that stay, but are no longer the mirror's.
+    pub release: Vec<Acl>,
+}
+
+/// Plans the ACLs. `source` and `target` are all ACLs of the two clusters, and `owned` those that the mirror has added.
+pub fn plan_acls(
+    source: &[Acl],
+    target: &BTreeSet<Acl>,
+    owned: &BTreeSet<Acl>,
+    scope: &AclScope,
+) -> AclPlan {
+    let source = Vec::from_iter(source.iter().map(|acl| map_principal(acl, &scope.principals)));
+    let wanted = wanted_acls(&source, scope);
+    let mut plan = AclPlan::default();
+
+    for acl in wanted.difference(target) {
+        let list = if acl.permission == Permission::Deny {
+            &mut plan.add_denies
+        } else {
+            &mut plan.add_allows
+        };
+        list.push(acl.clone());
+    }
+
+    // An ACL that the source still implies stays, even if its group or transactional id is idle.
+    let mut implied = BTreeSet::new();
+    for kind in [ResourceType::Topic, ResourceType::Group, ResourceType::TransactionalId] {
+        let names = owned
+            .iter()
+            .filter(|acl| acl.resource_type == kind)
+            .map(|acl| acl.resource_name.clone());
+        implied.extend(narrow(&source, kind, &names.collect()));
+    }
+
+    for acl in owned.difference(&wanted) {
+        let is_topic = acl.resource_type == ResourceType::Topic;
+        let is_in_scope = match acl.resource_type {
+            ResourceType::Topic => scope.topics.contains(&acl.resource_name),
+            ResourceType::Group => scope.groups.contains(&acl.resource_name),
+            _ => false,
+        };
+
+        // The application of a promoted topic may need it here, although the source is being cleaned up.
+        let is_released = if is_topic {
+            scope.promoted_topics.contains(&acl.resource_name)
+        } else {
+            !is_in_scope && !scope.promoted_topics.is_empty()
+        };
+
+        match acl.permission {
+            _ if is_released => plan.release.push(acl.clone()),
+            _ if implied.contains(acl) => {}
+            Permission::Allow => plan.remove_allows.push(acl.clone()),
+            // The mirror of a topic that the source has deleted still has its records.
+            Permission::Deny if is_topic && !is_in_scope => {}
+            Permission::Deny => plan.remove_denies.push(acl.clone()),
+        }
+    }
+    plan
+}
+
+fn wanted_acls(source: &[Acl], scope: &AclScope) -> BTreeSet<Acl> {
+    let mut wanted = narrow(source, ResourceType::Topic, &scope.topics);
+
+    // Nothing else links a transactional id to a topic.
+    let is_writer =
+        |acl: &&Acl| acl.permission == Permission::Allow && acl.operation.allows(Operation::Write);
+    let writers =
+        BTreeSet::from_iter(wanted.iter().filter(is_writer).map(|acl| acl.principal.clone()));
+    let may_write = |acl: &Acl| {
+        writers.contains(&acl.principal)
+            || writers.iter().any(|it| it.is_everyone() || acl.principal.is_everyone())
+    };
+
+    let is_named = |acl: &&Acl| {
+        acl.resource_type == ResourceType::TransactionalId
+            && acl.pattern_type == PatternType::Literal
+            && !acl.is_for_all_names()
+    };
+    let mut ids = scope.transactional_ids.clone();
+    ids.extend(source.iter().filter(is_named).map(|acl| acl.resource_name.clone()));
+
+    let mut on_ids = narrow(source, ResourceType::TransactionalId, &ids);
+    on_ids.retain(|acl| acl.permission == Permission::Deny || may_write(acl));
+    let allowed = on_ids.iter().filter(|acl| acl.permission == Permission::Allow);
+    let allowed = BTreeSet::from_iter(allowed.map(|acl| acl.resource_name.clone()));
+
+    wanted.extend(on_ids.into_iter().filter(|acl| allowed.contains(&acl.resource_name)));
+    wanted.extend(narrow(source, ResourceType::Group, &scope.groups));
+    wanted
+}
+
+/// One literal ACL for each of `names` to which an ACL applies.
+fn narrow(acls: &[Acl], kind: ResourceType, names: &BTreeSet<String>) -> BTreeSet<Acl> {
+    let mut narrowed = BTreeSet::new();
+
+    for acl in acls.iter().filter(|acl| acl.resource_type == kind) {
+        let start = if acl.is_for_all_names() { "" } else { acl.resource_name.as_str() };
+        let is_prefix = acl.pattern_type == PatternType::Prefixed || acl.is_for_all_names();
+        let applies = |name: &&String| *name == start || (is_prefix && name.starts_with(start));
+
+        // A literal ACL for a group named `*` would be a wildcard.
+        let matching = names.range(start.to_owned()..).take_while(applies);
+        narrowed.extend(matching.filter(|name| *name != ottla_auth::WILDCARD).map(|name| Acl {
+            resource_name: name.clone(),
+            pattern_type: PatternType::Literal,
+            ..acl.clone()
+        }));
+    }
+    narrowed
+}
+
+fn map_principal(acl: &Acl, principals: &BTreeMap<String, String>) -> Acl {
+    let mapped = principals.get(acl.principal.as_str()).and_then(|it| it.parse().ok());
+    Acl { principal: mapped.unwrap_or_else(|| acl.principal.clone()), ..acl.clone() }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_auth::Principal;
+
+    use super::*;
+
+    /// A name that ends in `+` is a prefix.
+    fn allow(user: &str, operation: Operation, kind: ResourceType, name: &str) -> Acl {
+        let pattern_type =
+            if name.ends_with('+') { PatternType::Prefixed } else { PatternType::Literal };
+        Acl {
+            pattern_type,
+            ..Acl::allow(Principal::user(user), operation, kind, name.trim_end_matches('+'))
+        }
+    }
+
+    fn topic(user: &str, operation: Operation, name: &str) -> Acl {
+        allow(user, operation, ResourceType::Topic, name)
+    }
+
+    fn deny(acl: Acl) -> Acl {
+        Acl { permission: Permission::Deny, ..acl }
+    }
+
+    fn scope() -> AclScope {
+        AclScope {
+            topics: ["orders".to_owned()].into(),
+            groups: ["billing".to_owned(), "*".to_owned()].into(),
+            transactional_ids: ["shop-1".to_owned(), "other-1".to_owned()].into(),
+            principals: [("User:old".to_owned(), "User:new".to_owned())].into(),
+            ..AclScope::default()
+        }
+    }
+
+    #[test]
+    fn added_acls_are_literal_and_only_for_mirrored_resources() {
+        let source = [
+            topic("old", Operation::Write, "ord+"),
+            topic("reader", Operation::Read, "payments"),
+            deny(topic("intern", Operation::All, "*")),
+            allow("reader", Operation::Read, ResourceType::Group, "*"),
+            allow("old", Operation::Write, ResourceType::TransactionalId, "shop-+"),
+            allow("reader", Operation::Write, ResourceType::TransactionalId, "other-1"),
+            allow("old", Operation::Alter, ResourceType::Cluster, "kafka-cluster"),
+        ];
+        let plan = plan_acls(&source, &BTreeSet::new(), &BTreeSet::new(), &scope());
+
+        assert_eq!(plan.add_denies, [deny(topic("intern", Operation::All, "orders"))]);
+        assert_eq!(
+            BTreeSet::from_iter(plan.add_allows),
+            [
+                topic("new", Operation::Write, "orders"),
+                allow("reader", Operation::Read, ResourceType::Group, "billing"),
+                allow("new", Operation::Write, ResourceType::TransactionalId, "shop-1"),
+            ]
+            .into()
+        );
+    }
+
+    #[test]
+    fn only_owned_acls_are_removed_and_none_of_a_promoted_or_deleted_topic_that_protects_it() {
+        let revoked = topic("a", Operation::Read, "orders");
+        let promoted = topic("a", Operation::Read, "moved");
+        let owned = BTreeSet::from([
+            revoked.clone(),
+            promoted.clone(),
+            deny(topic("b", Operation::Read, "deleted")),
+        ]);
+        let mut target = owned.clone();
+        target.insert(topic("operator", Operation::Read, "orders"));
+
+        let scope = AclScope { promoted_topics: ["moved".to_owned()].into(), ..scope() };
+        let expected =
+            AclPlan { remove_allows: vec![revoked], release: vec![promoted], ..AclPlan::default() };
+        assert_eq!(plan_acls(&[], &target, &owned, &scope), expected);
+    }
+}
