@@ -17,6 +17,7 @@ mod failure;
 pub mod groups;
 pub mod log;
 pub mod migrate;
+pub mod mirror;
 pub mod partitions;
 pub mod quorum;
 pub mod reassignment;

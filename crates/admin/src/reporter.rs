@@ -29,6 +29,8 @@ pub enum Task {
     ReadSchemas,
     /// Writing to a schema registry, in registrations and deletions.
     ImportSchemas,
+    /// Copying or comparing a mirror's records, in offsets.
+    Mirror,
 }
 
 /// The progress of one [`Task`].

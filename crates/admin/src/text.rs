@@ -14,6 +14,15 @@ pub fn abbreviate_list(names: &[String]) -> String {
     }
 }
 
+/// Formats a duration for humans, in its largest unit that gives at least 2: `90 s`, `5 min`, `36 h`, `7 d`.
+pub fn format_seconds(seconds: u64) -> String {
+    let units = [(86_400, "d"), (3_600, "h"), (60, "min")];
+    let (length, unit) =
+        units.into_iter().find(|(length, _)| seconds >= 2 * length).unwrap_or((1, "s"));
+
+    format!("{} {unit}", seconds / length)
+}
+
 /// Formats a byte count for humans: `17 B`, `3.2 KiB`, `1.0 GiB`.
 pub fn format_bytes(count: u64) -> String {
     const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];

@@ -8,10 +8,10 @@ use crate::commands::{
     config::ConfigCommand, console::ConsoleArgs, consume::ConsumeArgs, doctor::DoctorArgs,
     generate::GenerateCommand, group::GroupCommand, jmx::JmxCommand, link_tools::LinkArgs,
     load::LoadCommand, log::LogCommand, metadata::MetadataCommand, metrics::MetricsCommand,
-    migrate::MigrateCommand, partition::PartitionCommand, produce::ProduceArgs,
-    profile::ProfileCommand, quorum::QuorumCommand, quota::QuotaCommand, schema::SchemaArgs,
-    security::SecurityCommand, tier::TierCommand, top::TopArgs, topic::TopicCommand,
-    txn::TxnCommand, user::UserCommand,
+    migrate::MigrateCommand, mirror::MirrorCommand, partition::PartitionCommand,
+    produce::ProduceArgs, profile::ProfileCommand, quorum::QuorumCommand, quota::QuotaCommand,
+    schema::SchemaArgs, security::SecurityCommand, tier::TierCommand, top::TopArgs,
+    topic::TopicCommand, txn::TxnCommand, user::UserCommand,
 };
 use crate::output::OutputFormat;
 use crate::terminal::Color;
@@ -115,6 +115,9 @@ pub(crate) enum Command {
     /// Replace a running Kafka cluster node by node, and go back: plan, rehearse, run, status, back
     #[command(subcommand)]
     Migrate(MigrateCommand),
+    /// Copy any Kafka cluster with its offsets: check, create, status, promote, failover, verify, resync, reverse
+    #[command(subcommand)]
+    Mirror(MirrorCommand),
     /// Manage the KRaft metadata quorum
     #[command(subcommand)]
     Quorum(QuorumCommand),

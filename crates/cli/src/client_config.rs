@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 
+pub(crate) use brokers::with_default_ports;
 use ottla_admin::Failure;
 use ottla_cli_support::{SystemLookup, read_properties};
 use ottla_config::properties::{self, Property};
@@ -137,7 +138,7 @@ impl ConnectionArgs {
         if let Some(brokers) = configs.properties.remove("bootstrap.servers") {
             self.apply_configured_brokers(&brokers, profile.is_some());
         }
-        self.brokers = brokers::with_default_ports(&self.brokers);
+        self.brokers = with_default_ports(&self.brokers);
         self.configs = configs;
 
         // Such a command may never use the default brokers, so they are not checked here.
@@ -269,6 +270,13 @@ impl ConnectionArgs {
         Ok(Self { configs, ..self.clone() })
     }
 
+    /// These arguments with other client configs, whose references are not resolved. `source` names them in errors.
+    pub(crate) fn with_configs(&self, source: &str, properties: Properties) -> Self {
+        let configs =
+            ClientConfigs { properties, source: source.to_owned(), ..ClientConfigs::default() };
+        Self { configs, ..self.clone() }
+    }
+
     /// The profile to use. The current profile applies only if nothing else selects a cluster, so that its credentials
     /// are not sent to other brokers.
     fn select_profile(&self, has_own_brokers: bool) -> Result<Option<String>, Failure> {
@@ -310,6 +318,23 @@ pub(crate) fn missing_brokers(source: &str) -> Failure {
         "Add the line bootstrap.servers=HOST:PORT, or pass -b. The file must have Java's or librdkafka's key=value \
          syntax, not JSON or YAML.",
     )
+}
+
+/// The configs of a file with the keys of Kafka's Java client and with unresolved references, and the keys that the file
+/// itself has.
+pub(crate) fn read_unresolved(path: &Path) -> Result<(Properties, Vec<String>), Failure> {
+    let configs = ClientConfigs { source: path.display().to_string(), ..ClientConfigs::default() };
+    let text = read_properties(path).map_err(|error| configs.failure(&error))?;
+    let entries = parse_file(&text).map_err(|error| configs.failure(&error))?;
+
+    let keys = entries.iter().map(|entry| entry.key.clone()).collect();
+    let (mut properties, _) = select_supported(entries, false);
+    librdkafka::remove_shadowed(&mut properties);
+    librdkafka::convert_security(&mut properties).map_err(|error| configs.failure(&error))?;
+
+    // Their secrets are in Java's keys now.
+    properties.retain(|key, _| !librdkafka::keys().any(|it| it == key));
+    Ok((properties, keys))
 }
 
 /// Parses a client config file in Java's or librdkafka's syntax.

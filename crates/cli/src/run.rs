@@ -158,6 +158,7 @@ impl Command {
             | Self::Group(_)
             | Self::Txn(_)
             | Self::Tier(_)
+            | Self::Mirror(_)
             | Self::Broker(_)
             | Self::Cluster(_)
             | Self::Quorum(_)
@@ -301,6 +302,9 @@ async fn dispatch(
         Some(Command::Group(command)) => commands::group::run(command, connection, terminal).await,
         Some(Command::Migrate(command)) => {
             Box::pin(commands::migrate::run(command, connection, terminal)).await
+        }
+        Some(Command::Mirror(command)) => {
+            Box::pin(commands::mirror::run(command, connection, terminal)).await
         }
         Some(Command::Tier(command)) => commands::tier::run(command, connection, terminal).await,
         Some(Command::Txn(command)) => commands::txn::run(command, connection, terminal).await,

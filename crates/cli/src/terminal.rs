@@ -252,6 +252,7 @@ impl Reporter for Terminal {
             Task::ReadSubjects => with_template("reading {wide_bar} {pos}/{len} subjects"),
             Task::ReadSchemas => with_template("looking up ids {wide_bar} {pos}/{len} versions"),
             Task::ImportSchemas => with_template("importing {wide_bar} {pos}/{len} {eta}"),
+            Task::Mirror => with_template("{wide_bar} {human_pos}/{human_len} offsets {eta}"),
         }))
     }
 }

@@ -10,9 +10,9 @@ const READ_ONLY_COMMANDS: &str = "acl explain, acl list, broker describe, broker
     cluster api-versions, cluster features, cluster health, cluster id, cluster info, cluster log-dirs, \
     cluster upgrade status, config describe, config list, consume, doctor, group describe, group history, group list, \
     jmx list, jmx read, jmx search, metrics get, metrics list, metrics watch, migrate plan, migrate status, \
-    partition list, quorum describe, quota list, quota top, schema check, schema compare, schema diff, schema list, \
-    schema show, schema status, schema versions, tier status, top, topic describe, topic list, \
-    txn describe, txn list, txn open, user list";
+    mirror check, mirror status, mirror verify, partition list, quorum describe, quota list, quota top, schema check, schema compare, \
+    schema diff, schema list, schema show, schema status, schema versions, tier status, top, topic describe, \
+    topic list, txn describe, txn list, txn open, user list";
 
 /// Whether the command line only reads from the cluster.
 pub(crate) fn is_read_only(mut matches: &ArgMatches) -> bool {

@@ -21,6 +21,7 @@ pub(crate) mod metadata;
 mod metadata_hash;
 pub(crate) mod metrics;
 pub(crate) mod migrate;
+pub(crate) mod mirror;
 pub(crate) mod partition;
 pub(crate) mod produce;
 pub(crate) mod profile;

@@ -1,0 +1,285 @@
+//! Discards the records that a source does not have, so that a mirror can follow it again.
+//!
+//! The records are saved first, and group offsets are lowered before the cut, so the steps can be interrupted and repeated.
+
+mod groups;
+mod save;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use ottla_client::Admin;
+use ottla_metadata::mirror::{CUT, MirrorLink, PAUSED, SOURCE};
+use ottla_mirror::{AbortedRange, PartitionState, PartitionStatus, StopReason};
+use ottla_types::{Offset, TopicId, WallTime};
+use serde::Serialize;
+
+pub use self::save::RecordSink;
+use super::compare::LogPair;
+use super::concurrently;
+use super::report::{MirrorReport, TopicReport, partition_name};
+use super::topics::{TopicChanges, TopicFilter, alter_topics};
+use super::verify::{COMPARISONS_MAX, log_pair, may_be_compacted};
+use crate::text::abbreviate_list;
+use crate::{Exit, Failure, Reporter};
+
+/// A list of cuts must fit in one config, beside earlier ones.
+const CUT_TEXT_MAX: usize = 12_000;
+
+/// What happens to one partition.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct PartitionCut {
+    /// The topic.
+    pub topic: String,
+    /// The partition's index.
+    pub partition: u32,
+    /// The log start offset.
+    pub log_start: u64,
+    /// The log end offset.
+    pub log_end: u64,
+    /// The first offset at which the source may have another record. The records from here on are saved.
+    pub diverges_at: u64,
+    /// Whether all records are discarded, and not only those from `diverges_at` on.
+    pub copies_again: bool,
+    /// The records before this offset are saved too, because the source has deleted them.
+    #[serde(skip)]
+    pub(super) saves_before: u64,
+    /// Transactions that began before `diverges_at`, and that the source has aborted. They are saved if they are committed
+    /// here.
+    #[serde(skip)]
+    pub(super) aborted_on_source: Vec<AbortedRange>,
+}
+
+/// The partitions to cut.
+#[derive(Clone, Debug, Default)]
+pub struct CutPlan {
+    /// In order of topic and partition.
+    pub partitions: Vec<PartitionCut>,
+    /// New values of `ottla.mirror.source`, by topic.
+    links: BTreeMap<String, MirrorLink>,
+    /// Whether the topics have just become mirrors, and are paused until the cut.
+    is_reversal: bool,
+}
+
+/// The result of a cut.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct CutReport {
+    /// The partitions.
+    pub partitions: Vec<PartitionCut>,
+    /// The number of saved records.
+    pub saved_records: u64,
+    /// The number of records that were not saved, because their transaction was aborted or undecided.
+    pub uncommitted_records: u64,
+    /// The file that has them.
+    pub file: Option<String>,
+    /// Whether nothing was changed.
+    pub dry_run: bool,
+}
+
+impl PartitionCut {
+    /// Compares both sides. `promoted` is the source's partition, if it was promoted from this one.
+    pub(super) async fn plan(
+        logs: LogPair<'_>,
+        promoted: Option<&PartitionStatus>,
+    ) -> Result<Self, Failure> {
+        let ours = logs.mirror.offsets().await?;
+        let theirs = logs.source.offsets().await?;
+        let promoted_at = promoted.and_then(|it| it.promotion_offset).map(Offset);
+
+        let end = ours.end.min(promoted_at.unwrap_or(theirs.end));
+        let start = ours.start.max(theirs.start).min(end);
+        let compared = logs.find_common_end(start..end).await?;
+
+        // The promotion offset also covers what cannot be compared any more.
+        let is_equal = promoted_at.is_some() && compared.difference.is_none();
+        let common_end = if is_equal { Some(end) } else { compared.common_end };
+
+        let mut cut = Self::whole(logs, &ours);
+        if let Some(common_end) = common_end {
+            cut.diverges_at = common_end.0;
+            cut.copies_again = (logs.is_compacted && common_end < ours.end)
+                || (common_end <= theirs.start && common_end > Offset::ZERO);
+        }
+        cut.saves_before = theirs.start.0;
+        cut.aborted_on_source = promoted.map(|it| it.transactions.clone()).unwrap_or_default();
+        Ok(cut)
+    }
+
+    /// A cut of a log that has nothing in common with the source's.
+    fn whole(logs: LogPair<'_>, offsets: &Range<Offset>) -> Self {
+        Self {
+            topic: logs.mirror.topic.to_owned(),
+            partition: logs.mirror.index.0,
+            log_start: offsets.start.0,
+            log_end: offsets.end.0,
+            copies_again: true,
+            ..Self::default()
+        }
+    }
+
+    /// The number of offsets that the source does not have.
+    pub fn diverged_offsets(&self) -> u64 {
+        self.log_end.saturating_sub(self.diverges_at.max(self.log_start))
+    }
+
+    fn offset(&self) -> u64 {
+        if self.copies_again { 0 } else { self.diverges_at }
+    }
+}
+
+impl CutPlan {
+    /// Plans the cuts of the stopped partitions. With `copies_again`, all selected partitions are copied again.
+    pub async fn for_resync(
+        admin: &Admin,
+        source: &Admin,
+        report: &MirrorReport,
+        filter: &TopicFilter,
+        copies_again: bool,
+    ) -> Result<Self, Failure> {
+        let mut plan = Self::default();
+
+        for topic in filter
+            .select(report.unpromoted_topics().iter())?
+            .iter()
+            .filter_map(|name| report.topic(name))
+        {
+            let is_selected =
+                |it: &&PartitionStatus| copies_again || it.state == PartitionState::Stopped;
+            let selected = Vec::from_iter(topic.partitions.iter().filter(is_selected));
+            if !selected.is_empty() {
+                plan.add_topic(admin, source, report, topic, &selected, copies_again).await?;
+            }
+        }
+
+        if !report.definition.config.has_own_retention {
+            plan.partitions.iter_mut().for_each(|cut| cut.saves_before = 0);
+        }
+        Ok(plan)
+    }
+
+    async fn add_topic(
+        &mut self,
+        admin: &Admin,
+        source: &Admin,
+        report: &MirrorReport,
+        topic: &TopicReport,
+        selected: &[&PartitionStatus],
+        copies_again: bool,
+    ) -> Result<(), Failure> {
+        let name = &topic.topic;
+        let theirs = source.client().metadata(Some(&[name]), false).await?;
+        let theirs = theirs.topic(name).filter(|it| it.partitions.len() >= topic.partitions.len());
+        let Some(theirs) = theirs else {
+            let hint = format!(
+                "Keep the copy with `ottla mirror failover {} --topic NAME`, or delete the topic on this cluster. Select the \
+                 other topics with --topic.",
+                report.name
+            );
+            let message = format!(
+                "the source does not show topic {name} with {} partitions",
+                topic.partitions.len()
+            );
+            return Err(Failure::new(Exit::Conflict, message).with_hint(hint));
+        };
+
+        let known_id = topic.metadata.source_topic_id.parse().unwrap_or(theirs.id);
+        let is_recreated = known_id != theirs.id && !known_id.is_zero() && !theirs.id.is_zero();
+        let partitions =
+            if is_recreated { topic.partitions.iter().collect() } else { selected.to_vec() };
+        if is_recreated {
+            let since = WallTime::from_millis(topic.metadata.since_ms);
+            self.links
+                .insert(name.clone(), MirrorLink::new(&report.name, TopicId(theirs.id), since));
+        }
+
+        let corrupt = partitions
+            .iter()
+            .filter(|it| it.stop_reason == Some(StopReason::Corrupt) && !copies_again);
+        let corrupt = Vec::from_iter(corrupt.map(|it| partition_name(it)));
+        if !corrupt.is_empty() {
+            let message =
+                format!("the source serves corrupt batches in {}", abbreviate_list(&corrupt));
+            return Err(Failure::new(Exit::Conflict, message)
+                .with_hint("Repair the source, or delete its records up to those batches."));
+        }
+
+        let is_compacted = may_be_compacted(admin, name).await?;
+        let cuts = concurrently(partitions, COMPARISONS_MAX, |status| {
+            Box::pin(async move {
+                let logs = log_pair(admin, source, status, is_compacted);
+                if is_recreated {
+                    return Ok(PartitionCut::whole(logs, &logs.mirror.offsets().await?));
+                }
+
+                let mut cut = PartitionCut::plan(logs, None).await?;
+                if !status.stop_reason.is_some_and(StopReason::is_changed_history) {
+                    cut.diverges_at = cut.log_end;
+                    cut.copies_again = true;
+                }
+                Ok(cut)
+            })
+        });
+        self.partitions.extend(cuts.await.into_iter().collect::<Result<Vec<_>, Failure>>()?);
+        Ok(())
+    }
+
+    pub(super) fn for_reversal(partitions: Vec<PartitionCut>) -> Self {
+        Self { partitions, is_reversal: true, ..Self::default() }
+    }
+
+    /// The report of a dry run.
+    pub fn report(&self) -> CutReport {
+        CutReport { partitions: self.partitions.clone(), dry_run: true, ..CutReport::default() }
+    }
+
+    /// Saves the records to `sink`, lowers the group offsets, and cuts the partitions.
+    pub async fn execute(
+        &self,
+        admin: &Admin,
+        sink: Option<&mut dyn RecordSink>,
+        reporter: &dyn Reporter,
+    ) -> Result<CutReport, Failure> {
+        let mut report = CutReport { dry_run: false, ..self.report() };
+
+        if let Some(sink) = sink {
+            for cut in &self.partitions {
+                save::save_records(admin, cut, sink, &mut report).await?;
+            }
+            report.file = sink.finish()?;
+        }
+        groups::lower_offsets(admin, &self.partitions, self.is_reversal, reporter).await?;
+
+        let topics = self.partitions.chunk_by(|one, other| one.topic == other.topic);
+        for cuts in topics {
+            let Some(topic) = cuts.first().map(|it| &it.topic) else { continue };
+            alter_topics(admin, [(topic.clone(), self.changes(topic, cuts)?)]).await?;
+        }
+        Ok(report)
+    }
+
+    fn changes(&self, topic: &str, cuts: &[PartitionCut]) -> Result<TopicChanges, Failure> {
+        let mut changes = TopicChanges::new();
+        let entries = cuts.iter().filter(|it| !self.is_reversal || it.offset() < it.log_end);
+        let mut text =
+            Vec::from_iter(entries.map(|it| format!("{}:{}", it.partition, it.offset()))).join(",");
+
+        if let Some(link) = self.links.get(topic) {
+            changes.push((SOURCE, Some(link.to_string())));
+            text = "*:0".to_owned();
+        }
+        if text.len() > CUT_TEXT_MAX {
+            let failure =
+                Failure::new(Exit::Failed, format!("topic {topic} has too many partitions to cut"));
+            return Err(failure
+                .with_hint("Delete the topic on this cluster; the mirror then copies it again."));
+        }
+
+        if !text.is_empty() {
+            changes.push((CUT, Some(text)));
+        }
+        if self.is_reversal {
+            changes.push((PAUSED, None));
+        }
+        Ok(changes)
+    }
+}

@@ -1,0 +1,100 @@
+//! Lowers the group offsets that a cut would leave beyond the common records. They would skip the source's new ones.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_client::{Admin, ClientError};
+use ottla_group::{MIRROR_RETENTION, MIRROR_TAKEOVER_RETENTION};
+use ottla_mirror::{GroupOffsets, PartitionName};
+use ottla_types::{ErrorCode, Offset, PartitionIndex};
+
+use super::PartitionCut;
+use crate::mirror::{CONCURRENCY, concurrently};
+use crate::{Failure, Reporter};
+
+type Limits = BTreeMap<PartitionName, Offset>;
+
+/// In a reversal, it also hands all offsets in these partitions over to the mirror, which leaves a client's commits alone.
+pub(super) async fn lower_offsets(
+    admin: &Admin,
+    cuts: &[PartitionCut],
+    is_reversal: bool,
+    reporter: &dyn Reporter,
+) -> Result<(), Failure> {
+    let limits: Limits = cuts
+        .iter()
+        .map(|it| ((it.topic.clone(), PartitionIndex(it.partition)), Offset(it.diverges_at)))
+        .collect();
+    let limits = &limits;
+
+    let results = concurrently(admin.list_groups().await?, CONCURRENCY, |group| {
+        Box::pin(async move {
+            let result = match group.kind.eq_ignore_ascii_case("share") {
+                true => reset_share_group(admin, &group.id, limits, is_reversal).await,
+                false => lower_group(admin, &group.id, limits, is_reversal).await,
+            };
+            (group.id, result)
+        })
+    });
+
+    for (id, result) in results.await {
+        match result {
+            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {}
+            Err(error)
+                if matches!(
+                    error.code(),
+                    Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup)
+                ) =>
+            {
+                reporter.warn(&format!("group {id} has members, so its offsets stay; stop them and reset its offsets, or it may skip records"));
+            }
+            other => other?,
+        }
+    }
+    Ok(())
+}
+
+async fn lower_group(
+    admin: &Admin,
+    id: &str,
+    limits: &Limits,
+    is_reversal: bool,
+) -> Result<(), ClientError> {
+    let mut offsets = GroupOffsets::new();
+    for (name, committed) in admin.group_offsets(id).await? {
+        if let Some(limit) =
+            limits.get(&name).filter(|limit| is_reversal || **limit < committed.offset)
+        {
+            offsets.insert(name, (committed.offset.min(*limit), committed.metadata));
+        }
+    }
+    if offsets.is_empty() {
+        return Ok(());
+    }
+
+    // A group that has moved here keeps the offsets as its own.
+    let retention = if is_reversal { MIRROR_TAKEOVER_RETENTION } else { MIRROR_RETENTION };
+    match admin.commit_offsets(id, &offsets, Some(retention)).await {
+        Err(error) if error.code() == Some(ErrorCode::IllegalGeneration) => {
+            admin.commit_offsets(id, &offsets, None).await
+        }
+        other => other,
+    }
+}
+
+/// The mirror sets start offsets only where there are none or its own, so they are deleted instead of lowered.
+async fn reset_share_group(
+    admin: &Admin,
+    id: &str,
+    limits: &Limits,
+    is_reversal: bool,
+) -> Result<(), ClientError> {
+    let offsets = admin.share_group_offsets(id).await?;
+    let affected = offsets.iter().filter(|(name, it)| {
+        limits.get(*name).is_some_and(|limit| is_reversal || *limit < it.start)
+    });
+
+    for topic in BTreeSet::from_iter(affected.map(|((topic, _), _)| topic)) {
+        admin.delete_share_group_offsets(id, topic).await?;
+    }
+    Ok(())
+}

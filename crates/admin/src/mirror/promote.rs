@@ -1,0 +1,235 @@
+//! Makes a mirror's topics writable: after the last record has arrived, or at once.
+
+mod convergence;
+mod fence;
+
+use std::time::Duration;
+
+use ottla_client::Admin;
+use ottla_metadata::mirror::{GAP, HOLD, SOURCE};
+use ottla_mirror::{PartitionState, PartitionStatus};
+use serde::Serialize;
+use tokio::time::Instant;
+
+use super::definition::{self, POLL_INTERVAL};
+use super::report::{MirrorReport, fetch_report};
+use super::topics::{TopicFilter, alter_topics};
+use crate::{Exit, Failure, Reporter};
+
+/// How long the report waits for the leaders. An offline partition completes its promotion when it has a leader again.
+const LEADERS_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often a promotion continues with topics that were created during it.
+const ROUNDS_MAX: usize = 5;
+
+/// Options of a promotion.
+#[derive(Clone, Debug)]
+pub struct PromoteOptions {
+    /// The topics.
+    pub topics: TopicFilter,
+    /// How long the source's end offsets must not change.
+    pub quiet: Duration,
+    /// How long to wait for that, and for the last records and offsets.
+    pub timeout: Duration,
+    /// Whether producers get a retriable error meanwhile.
+    pub holds_producers: bool,
+    /// Whether groups whose offsets cannot be copied are accepted.
+    pub skips_groups: bool,
+    /// A client of the source, if writes there are to be denied.
+    pub fence: Option<Admin>,
+}
+
+/// The result of a promotion or a failover.
+#[derive(Clone, Debug, Serialize)]
+pub struct PromotionReport {
+    /// The mirror.
+    pub mirror: String,
+    /// Whether it was a failover, which may have lost records.
+    pub is_failover: bool,
+    /// The partitions of the promoted topics.
+    pub partitions: Vec<PartitionStatus>,
+    /// The age of the group offsets, if any were copied by the broker that now syncs the mirror.
+    pub offsets_age_ms: Option<u64>,
+    /// What the operator should know.
+    pub warnings: Vec<String>,
+}
+
+/// The topics among those of `filter` that are still copied.
+pub fn select_unpromoted(
+    report: &MirrorReport,
+    filter: &TopicFilter,
+) -> Result<Vec<String>, Failure> {
+    let mut selected = filter.select(report.topics.iter().map(|it| &it.topic))?;
+    selected.retain(|name| report.topic(name).is_some_and(|it| !it.is_promoted));
+    Ok(selected)
+}
+
+/// Promotes topics once they have all of the source's records and offsets. Otherwise it fails, and changes nothing.
+pub async fn promote(
+    admin: &Admin,
+    mut report: MirrorReport,
+    options: &PromoteOptions,
+    reporter: &dyn Reporter,
+) -> Result<PromotionReport, Failure> {
+    let name = report.name.clone();
+    let mut warnings = Vec::new();
+
+    for round in 0..ROUNDS_MAX {
+        // The source may have topics that the mirror has not found yet.
+        let topics = select_unpromoted(&report, &options.topics)?;
+        let may_find_topics =
+            round == 0 && options.topics.is_all() && !report.definition.config.is_closed;
+        if topics.is_empty() && !may_find_topics {
+            break;
+        }
+
+        let converged = prepare(admin, &report, &topics, options, reporter).await?;
+        warnings = converged.warnings.clone();
+        remove_source(admin, select_unpromoted(&converged, &options.topics)?, 0).await?;
+
+        if options.topics.is_all() {
+            definition::set(admin, &name, "closed", Some("true")).await?;
+        }
+        report = fetch_promoted(admin, &converged, &options.topics).await?;
+    }
+
+    warnings.retain(|it| !it.contains("are held"));
+    summarize(&report, &options.topics, false, None, warnings)
+}
+
+/// Holds and fences the producers, and waits for the source. Undoes both if that fails.
+async fn prepare(
+    admin: &Admin,
+    report: &MirrorReport,
+    topics: &[String],
+    options: &PromoteOptions,
+    reporter: &dyn Reporter,
+) -> Result<MirrorReport, Failure> {
+    let hold = async |value: Option<&str>| {
+        if !options.holds_producers {
+            return Ok(());
+        }
+        alter_topics(
+            admin,
+            topics.iter().map(|it| (it.clone(), vec![(HOLD, value.map(str::to_owned))])),
+        )
+        .await
+    };
+
+    let fence = match &options.fence {
+        Some(source) => Some(fence::Fence::plan(source, topics).await?),
+        None => None,
+    };
+    let prepared = async {
+        hold(Some("true")).await?;
+        if let Some(fence) = &fence {
+            fence.raise().await?;
+        }
+        convergence::wait(admin, &report.name, options, reporter).await
+    };
+
+    let failure = match prepared.await {
+        Ok(converged) => return Ok(converged),
+        Err(failure) => failure,
+    };
+    if let Err(error) = hold(None).await {
+        reporter.warn(&format!(
+            "the producers are still held: {error}; run `ottla mirror resume {}`",
+            report.name
+        ));
+    }
+    if let Some(fence) = &fence
+        && let Err(error) = fence.lower().await
+    {
+        reporter.warn(&format!(
+            "the source still denies writes: {error}; delete the DENY ACLs for User:* there"
+        ));
+    }
+    Err(failure)
+}
+
+/// Makes topics writable without waiting for the source. With a `gap`, each partition first skips that many offsets.
+pub async fn fail_over(
+    admin: &Admin,
+    mut report: MirrorReport,
+    filter: &TopicFilter,
+    gap: u32,
+) -> Result<PromotionReport, Failure> {
+    let offsets_age_ms = report.sync.as_ref().and_then(|it| it.offsets_age_ms);
+    let warnings = report.warnings.clone();
+    if filter.is_all() {
+        definition::set(admin, &report.name, "closed", Some("true")).await?;
+    }
+
+    for _ in 0..ROUNDS_MAX {
+        remove_source(admin, select_unpromoted(&report, filter)?, gap).await?;
+        report = fetch_promoted(admin, &report, filter).await?;
+        if select_unpromoted(&report, filter)?.is_empty() {
+            break;
+        }
+    }
+    summarize(&report, filter, true, offsets_age_ms, warnings)
+}
+
+async fn remove_source(admin: &Admin, topics: Vec<String>, gap: u32) -> Result<(), Failure> {
+    let mut changes = vec![(SOURCE, None)];
+    if gap > 0 {
+        changes.push((GAP, Some(gap.to_string())));
+    }
+    alter_topics(admin, topics.into_iter().map(|topic| (topic, changes.clone()))).await
+}
+
+/// Waits until the leaders of the topics that were selected in `before` have completed their promotion.
+async fn fetch_promoted(
+    admin: &Admin,
+    before: &MirrorReport,
+    filter: &TopicFilter,
+) -> Result<MirrorReport, Failure> {
+    let topics = select_unpromoted(before, filter)?;
+    let start = Instant::now();
+
+    loop {
+        let report = fetch_report(admin, &before.name).await?;
+        let is_complete = |name: &String| {
+            let Some((old, new)) = before.topic(name).zip(report.topic(name)) else { return true };
+            let mut partitions = old.partitions.iter().zip(&new.partitions);
+
+            // A partition that had no leader before is not waited for.
+            new.is_promoted
+                && partitions.all(|(old, new)| {
+                    new.state == PartitionState::Promoted || old.state == PartitionState::Unknown
+                })
+        };
+
+        if topics.iter().all(is_complete) || start.elapsed() > LEADERS_TIMEOUT {
+            return Ok(report);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn summarize(
+    report: &MirrorReport,
+    filter: &TopicFilter,
+    is_failover: bool,
+    offsets_age_ms: Option<u64>,
+    warnings: Vec<String>,
+) -> Result<PromotionReport, Failure> {
+    if let Some(topic) = select_unpromoted(report, filter)?.first() {
+        let failure =
+            Failure::new(Exit::PartialFailure, format!("topic {topic} has not been promoted"));
+        return Err(failure.with_hint("Repeat the command."));
+    }
+
+    let topics = filter.select(report.topics.iter().map(|it| &it.topic))?;
+    let partitions = topics
+        .iter()
+        .filter_map(|name| report.topic(name))
+        .flat_map(|it| it.partitions.iter().cloned());
+    Ok(PromotionReport {
+        mirror: report.name.clone(),
+        is_failover,
+        partitions: partitions.collect(),
+        offsets_age_ms,
+        warnings,
+    })
+}

@@ -1,0 +1,431 @@
+//! Combines what the brokers report about a mirror.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use ottla_client::{Admin, ClientError, ConfigResource, ResourceType};
+use ottla_mirror::{
+    GroupState, MirrorStatus, PartitionState, PartitionStatus, STATUS_KEY, StopReason, SyncStatus,
+    TopicStatus,
+};
+use ottla_types::NodeId;
+use serde::Serialize;
+use tokio::time::Instant;
+
+use super::definition::{Definition, list_definitions, unknown_mirror};
+use crate::text::abbreviate_list;
+use crate::{Exit, Failure};
+
+/// A broker that hangs must not delay a failover.
+const BROKER_TIMEOUT: Duration = Duration::from_secs(3);
+/// Group offsets are normally a few seconds old.
+const OFFSETS_AGE_MAX_MS: u64 = 60_000;
+const STALE_WARNING_PERCENT: u64 = 50;
+
+/// The state of a mirror.
+#[derive(Clone, Debug, Serialize)]
+pub struct MirrorReport {
+    /// Its name.
+    pub name: String,
+    /// The source's bootstrap addresses.
+    pub source: String,
+    /// The source's cluster id.
+    pub source_cluster_id: Option<String>,
+    /// `active`, `paused`, or `promoted` once it copies nothing any more.
+    pub state: &'static str,
+    /// The settings that are not secret.
+    pub settings: BTreeMap<String, String>,
+    /// Its topics, by name.
+    pub topics: Vec<TopicReport>,
+    /// The state of its group offsets, configs and ACLs; `None` if the responsible broker has not responded.
+    pub sync: Option<SyncStatus>,
+    /// The brokers that have not responded or cannot use the source, with the errors.
+    pub broker_errors: BTreeMap<u32, String>,
+    /// The estimated time until it has caught up, if that was measured.
+    pub catch_up_seconds: Option<u64>,
+    /// What needs the operator's attention.
+    pub problems: Vec<String>,
+    /// What is worth knowing.
+    pub warnings: Vec<String>,
+    /// The definition.
+    #[serde(skip)]
+    pub definition: Definition,
+    /// When the brokers were asked. Everything that they report is at least as recent as its age before this.
+    #[serde(skip)]
+    pub requested_at: Instant,
+}
+
+/// One of a mirror's topics.
+#[derive(Clone, Debug, Serialize)]
+pub struct TopicReport {
+    /// Its name.
+    pub topic: String,
+    /// Whether it is writable.
+    pub is_promoted: bool,
+    /// All its partitions, in order.
+    pub partitions: Vec<PartitionStatus>,
+    /// What the metadata says.
+    #[serde(skip)]
+    pub metadata: TopicStatus,
+}
+
+impl TopicReport {
+    /// Whether every partition's leader has responded.
+    pub fn has_reported(&self) -> bool {
+        self.partitions.iter().all(|it| it.state != PartitionState::Unknown)
+    }
+
+    /// The number of offsets that it lacks; `None` if that is unknown for a partition.
+    pub fn lag_offsets(&self) -> Option<u64> {
+        self.partitions.iter().map(PartitionStatus::lag_offsets).sum()
+    }
+}
+
+impl MirrorReport {
+    /// The names of the topics that are still copied.
+    pub fn unpromoted_topics(&self) -> Vec<String> {
+        self.topics.iter().filter(|it| !it.is_promoted).map(|it| it.topic.clone()).collect()
+    }
+
+    /// The partitions of the topics that are still copied.
+    pub fn copied_partitions(&self) -> impl Iterator<Item = &PartitionStatus> {
+        self.topics.iter().filter(|it| !it.is_promoted).flat_map(|it| &it.partitions)
+    }
+
+    /// One of its topics.
+    pub fn topic(&self, name: &str) -> Option<&TopicReport> {
+        self.topics.get(self.topics.binary_search_by(|it| it.topic.as_str().cmp(name)).ok()?)
+    }
+
+    /// The latest time that is known to precede an observation of this age.
+    pub(super) fn observed_at(&self, age_ms: u64) -> Option<Instant> {
+        self.requested_at.checked_sub(Duration::from_millis(age_ms))
+    }
+}
+
+/// A partition's name.
+pub(super) fn partition_name(status: &PartitionStatus) -> String {
+    format!("{}-{}", status.topic, status.partition)
+}
+
+/// The brokers' reports on all mirrors.
+pub(super) struct BrokerReports {
+    requested_at: Instant,
+    by_broker: BTreeMap<NodeId, Result<BTreeMap<String, MirrorStatus>, String>>,
+}
+
+impl BrokerReports {
+    pub(super) async fn fetch(admin: &Admin) -> Result<Self, Failure> {
+        let brokers = admin.client().metadata(Some(&[]), false).await?.brokers;
+        let requested_at = Instant::now();
+        let results =
+            join_all(brokers.iter().map(|broker| fetch_from_broker(admin, broker.id))).await;
+
+        if results.iter().all(Result::is_err)
+            && let Some(Err(failure)) = results.first()
+        {
+            return Err(failure.clone());
+        }
+        let results = results.into_iter().map(|result| result.map_err(|failure| failure.message));
+        Ok(Self { requested_at, by_broker: brokers.iter().map(|it| it.id).zip(results).collect() })
+    }
+
+    /// The names of the mirrors, including deleted ones that have promoted topics.
+    pub(super) fn names(&self) -> std::collections::BTreeSet<&String> {
+        self.by_broker.values().flatten().flat_map(BTreeMap::keys).collect()
+    }
+
+    fn statuses<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a MirrorStatus> {
+        self.by_broker.values().flatten().filter_map(move |mirrors| mirrors.get(name))
+    }
+
+    pub(super) fn topics(&self, name: &str) -> Vec<TopicReport> {
+        let partitions = self.statuses(name).flat_map(|status| &status.partitions);
+        let partitions: BTreeMap<_, _> =
+            partitions.map(|it| ((it.topic.as_str(), it.partition, it.leader_epoch), it)).collect();
+
+        let to_report = |(topic, metadata): (&String, &TopicStatus)| {
+            let status = |(index, epoch): (u32, &u32)| match partitions.get(&(
+                topic.as_str(),
+                index,
+                *epoch,
+            )) {
+                Some(status) => (*status).clone(),
+                None => unknown_partition(topic, index),
+            };
+            let partitions = (0..).zip(&metadata.leader_epochs).map(status).collect();
+            TopicReport {
+                topic: topic.clone(),
+                is_promoted: metadata.is_promoted,
+                partitions,
+                metadata: metadata.clone(),
+            }
+        };
+
+        let newest = self.statuses(name).max_by_key(|status| status.metadata_offset);
+        newest.into_iter().flat_map(|status| &status.topics).map(to_report).collect()
+    }
+
+    fn report(&self, definition: Definition) -> MirrorReport {
+        let config = &definition.config;
+        let topics = self.topics(&config.name);
+        let syncing = self
+            .statuses(&config.name)
+            .filter(|it| it.sync.is_some())
+            .max_by_key(|it| it.metadata_offset);
+
+        let error = |result: &Result<BTreeMap<String, MirrorStatus>, String>| match result {
+            Ok(mirrors) => mirrors
+                .get(&config.name)?
+                .error
+                .as_ref()
+                .map(|error| format!("cannot use the source: {error}")),
+            Err(error) => Some(format!("has not reported: {error}")),
+        };
+        let state = if config.is_closed && topics.iter().all(|it| it.is_promoted) {
+            "promoted"
+        } else if config.is_paused {
+            "paused"
+        } else {
+            "active"
+        };
+
+        let mut report = MirrorReport {
+            name: config.name.clone(),
+            source: Vec::from_iter(config.source.iter().map(ToString::to_string)).join(","),
+            source_cluster_id: config.cluster_id.clone(),
+            state,
+            settings: config.texts().clone(),
+            topics,
+            sync: syncing.and_then(|it| it.sync.clone()),
+            broker_errors: self
+                .by_broker
+                .iter()
+                .filter_map(|(id, result)| Some((id.0, error(result)?)))
+                .collect(),
+            catch_up_seconds: None,
+            problems: Vec::new(),
+            warnings: Vec::new(),
+            definition,
+            requested_at: self.requested_at,
+        };
+        report.settings.remove("sync.request");
+        report.problems = find_problems(&report);
+        report.warnings = find_warnings(&report);
+        report
+    }
+}
+
+fn unknown_partition(topic: &str, index: u32) -> PartitionStatus {
+    let mut status = PartitionStatus::default();
+    status.topic = topic.to_owned();
+    status.partition = index;
+    status.detail = Some("no leader has reported it".to_owned());
+    status
+}
+
+async fn fetch_from_broker(
+    admin: &Admin,
+    broker: NodeId,
+) -> Result<BTreeMap<String, MirrorStatus>, Failure> {
+    let resource = ConfigResource::new(ResourceType::Broker, broker.to_string());
+    let timed_out = |_| ClientError::TimedOut {
+        what: format!("reading the mirrors of broker {broker}"),
+        last: None,
+    };
+    let parts = tokio::time::timeout(
+        BROKER_TIMEOUT,
+        admin.describe_configs(&resource, Some(&[STATUS_KEY]), false),
+    );
+
+    let text = String::from_iter(
+        parts.await.map_err(timed_out)??.into_iter().filter_map(|part| part.value),
+    );
+    serde_json::from_str(&text).map_err(|_| {
+        let failure =
+            Failure::new(Exit::Failed, format!("broker {broker} does not support mirrors"));
+        failure.with_hint(
+            "Only Ottla can hold a mirror, and every node needs a release that has `ottla mirror`.",
+        )
+    })
+}
+
+/// The state of all mirrors.
+pub async fn fetch_reports(admin: &Admin) -> Result<Vec<MirrorReport>, Failure> {
+    let definitions = list_definitions(admin).await?;
+    if definitions.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let reports = BrokerReports::fetch(admin).await?;
+    Ok(definitions.into_values().map(|definition| reports.report(definition)).collect())
+}
+
+/// The state of one mirror.
+pub async fn fetch_report(admin: &Admin, name: &str) -> Result<MirrorReport, Failure> {
+    let mut definitions = list_definitions(admin).await?;
+    let definition =
+        definitions.remove(name).ok_or_else(|| unknown_mirror(name, definitions.keys()))?;
+
+    Ok(BrokerReports::fetch(admin).await?.report(definition))
+}
+
+/// Describes the partitions for which `reason` has a text, with one line for each kind. The line quotes the first text.
+pub(super) fn group_partitions<'a, K: Ord>(
+    partitions: impl Iterator<Item = &'a PartitionStatus>,
+    reason: impl Fn(&PartitionStatus) -> Option<(K, String)>,
+) -> Vec<String> {
+    let mut groups: BTreeMap<K, (Vec<String>, String)> = BTreeMap::new();
+    for partition in partitions {
+        if let Some((kind, text)) = reason(partition) {
+            groups
+                .entry(kind)
+                .or_insert_with(|| (Vec::new(), text))
+                .0
+                .push(partition_name(partition));
+        }
+    }
+
+    groups
+        .into_values()
+        .map(|(names, text)| format!("{}: {text}", abbreviate_list(&names)))
+        .collect()
+}
+
+fn find_problems(report: &MirrorReport) -> Vec<String> {
+    let name = &report.name;
+    let is_copying = report.state == "active";
+    let mut problems = Vec::from_iter(
+        report.broker_errors.iter().map(|(id, error)| format!("broker {id} {error}")),
+    );
+
+    problems.extend(group_partitions(report.copied_partitions(), |it| {
+        let detail = it.detail.clone().unwrap_or_default();
+        match it.state {
+            PartitionState::Stopped => Some((
+                format!("{:?}", it.stop_reason),
+                format!("stopped: {detail}. {}", stop_advice(name, it.stop_reason)),
+            )),
+            PartitionState::Waiting
+                if !report.broker_errors.values().any(|error| error.ends_with(&detail)) =>
+            {
+                Some((detail.clone(), detail))
+            }
+            PartitionState::Unknown => Some((detail.clone(), detail)),
+            _ => None,
+        }
+    }));
+    problems.extend(group_partitions(report.copied_partitions(), |it| {
+        let is_at_risk = it.stale_percent.is_some_and(|percent| percent >= STALE_WARNING_PERCENT) && it.log_start < it.log_end;
+        is_at_risk.then(|| ((), "behind for more than half of the source's delete.retention.ms; after all of it, the partition may have to be copied again".to_owned()))
+    }));
+
+    let Some(sync) = &report.sync else {
+        if is_copying {
+            problems
+                .push("no broker reports that it syncs the topics and group offsets".to_owned());
+        }
+        return problems;
+    };
+    if is_copying {
+        problems.extend(
+            sync.error.iter().map(|error| {
+                format!("cannot sync topics, configs, group offsets or ACLs: {error}")
+            }),
+        );
+    }
+    if is_copying
+        && sync.error.is_none()
+        && sync.offsets_age_ms.unwrap_or(sync.running_ms) > OFFSETS_AGE_MAX_MS
+    {
+        let reason =
+            sync.offsets_wait_for.as_ref().map(|it| format!("; they wait for the records of {it}"));
+        problems.push(format!(
+            "the group offsets are more than a minute old{}",
+            reason.unwrap_or_default()
+        ));
+    }
+
+    let failed = sync.groups.iter().filter(|(_, it)| it.state == GroupState::Failed && is_copying);
+    problems.extend(failed.take(5).map(|(id, it)| {
+        format!(
+            "cannot copy the offsets of group {id}: {}",
+            it.error.as_deref().unwrap_or_default()
+        )
+    }));
+    if is_copying {
+        for (topic, reason) in sync.skipped_topics.iter().take(5) {
+            problems.push(format!("topic {topic} is not mirrored: {reason}"));
+        }
+    }
+
+    let late = Vec::from_iter(
+        sync.late_writes.iter().map(|it| format!("{}-{} ({})", it.topic, it.partition, it.offsets)),
+    );
+    if !late.is_empty() {
+        problems.push(format!(
+            "the source has offsets that were not copied before the promotion: {}. Stop its producers; `ottla mirror reverse` saves such records of an Ottla cluster",
+            abbreviate_list(&late)
+        ));
+    }
+    problems
+}
+
+fn stop_advice(mirror: &str, reason: Option<StopReason>) -> String {
+    match reason {
+        Some(StopReason::Deleted) => format!(
+            "Keep the copy with `ottla mirror failover {mirror} --topic NAME`, or delete the topic"
+        ),
+        Some(StopReason::Corrupt) => {
+            "Repair the source, or delete its records up to that batch".to_owned()
+        }
+        Some(StopReason::Stale) => format!("Copy it again with `ottla mirror resync {mirror}`"),
+        _ => format!(
+            "Follow the source with `ottla mirror resync {mirror}`, or keep the copy with `ottla mirror failover {mirror} --topic NAME`"
+        ),
+    }
+}
+
+fn find_warnings(report: &MirrorReport) -> Vec<String> {
+    let all = || report.topics.iter().flat_map(|it| &it.partitions);
+    let mut warnings = group_partitions(all(), |it| {
+        (it.lost_offsets > 0)
+            .then(|| ((), "the source has deleted records before they were copied".to_owned()))
+    });
+    warnings.extend(group_partitions(report.copied_partitions(), |it| {
+        it.is_unverified.then(|| {
+            ((), "unverified, because the source no longer had the last mirrored batch".to_owned())
+        })
+    }));
+
+    let held = Vec::from_iter(
+        report.topics.iter().filter(|it| it.metadata.holds_producers).map(|it| it.topic.clone()),
+    );
+    if !held.is_empty() {
+        warnings.push(format!(
+            "the producers of {} are held for a promotion; `ottla mirror resume` ends that",
+            abbreviate_list(&held)
+        ));
+    }
+
+    if report.state == "promoted" {
+        return warnings;
+    }
+    let Some(sync) = &report.sync else { return warnings };
+    warnings.extend(sync.warnings.iter().cloned());
+    if sync.partitions_not_awaited > 0 {
+        warnings.push("group offsets do not wait for stopped and paused partitions, so a failover may skip records that applications wrote to those".to_owned());
+    }
+
+    let split = Vec::from_iter(
+        sync.groups.iter().filter(|(_, it)| it.still_commits_on_source).map(|(id, _)| id.clone()),
+    );
+    if !split.is_empty() {
+        warnings.push(format!(
+            "these groups have moved to this cluster, but still commit on the source: {}",
+            abbreviate_list(&split)
+        ));
+    }
+    warnings
+}
