@@ -5,6 +5,7 @@ mod check;
 mod compare;
 mod cut;
 mod definition;
+mod fence;
 mod promote;
 mod report;
 mod reverse;

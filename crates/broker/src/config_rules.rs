@@ -86,6 +86,10 @@ impl ConfigRules for NodeConfigRules {
         is_list(kind.code(), name)
     }
 
+    fn is_sensitive(&self, kind: ConfigKind, name: &str) -> bool {
+        kind == ConfigKind::Broker && ottla_config::is_sensitive(name)
+    }
+
     fn default_value(&self, kind: ConfigKind, name: &str) -> Option<String> {
         let key = match kind {
             ConfigKind::Topic => table::topic_key(name),

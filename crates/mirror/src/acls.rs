@@ -4,7 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_auth::{Acl, Operation, PatternType, Permission, ResourceType};
+use ottla_auth::{Acl, Operation, PatternType, Permission, Principal, ResourceType};
+
+/// A user who does not exist. An ACL for it marks the one beside it as a fence.
+const FENCE_MARKER: &str = "ottla-mirror-fence";
 
 /// The resources whose ACLs are copied.
 #[derive(Clone, Debug, Default)]
@@ -12,6 +15,8 @@ use ottla_auth::{Acl, Operation, PatternType, Permission, ResourceType};
 pub struct AclScope {
     /// The mirrored topics that exist on the source.
     pub topics: BTreeSet<String>,
+    /// This cluster's topics that are still mirrors, including those that the source has deleted.
+    pub local_topics: BTreeSet<String>,
     /// The groups with offsets in them.
     pub groups: BTreeSet<String>,
     /// The transactional ids that the source knows.
@@ -38,6 +43,23 @@ pub struct AclPlan {
     pub release: Vec<Acl>,
 }
 
+/// The ACLs with which a promotion denies all writes to a topic of the source, in the order in which they are added. The
+/// first one tells the second from an administrator's, so that neither is copied.
+pub fn fence_acls(topic: &str) -> [Acl; 2] {
+    [Principal::user(FENCE_MARKER), Principal::everyone()].map(|principal| Acl {
+        permission: Permission::Deny,
+        ..Acl::allow(principal, Operation::Write, ResourceType::Topic, topic)
+    })
+}
+
+/// The ACLs of the fences among `acls`.
+fn find_fences(acls: &[Acl]) -> BTreeSet<Acl> {
+    let marker = Principal::user(FENCE_MARKER);
+    let markers = acls.iter().filter(|acl| acl.principal == marker);
+
+    markers.flat_map(|acl| fence_acls(&acl.resource_name)).collect()
+}
+
 /// Plans the ACLs. `source` and `target` are all ACLs of the two clusters, and `owned` those that the mirror has added.
 pub fn plan_acls(
     source: &[Acl],
@@ -45,7 +67,9 @@ pub fn plan_acls(
     owned: &BTreeSet<Acl>,
     scope: &AclScope,
 ) -> AclPlan {
-    let source = Vec::from_iter(source.iter().map(|acl| map_principal(acl, &scope.principals)));
+    let fences = find_fences(source);
+    let source = source.iter().filter(|acl| !fences.contains(acl));
+    let source = Vec::from_iter(source.map(|acl| map_principal(acl, &scope.principals)));
     let wanted = wanted_acls(&source, scope);
     let mut plan = AclPlan::default();
 
@@ -73,8 +97,16 @@ pub fn plan_acls(
         let is_in_scope = match acl.resource_type {
             ResourceType::Topic => scope.topics.contains(&acl.resource_name),
             ResourceType::Group => scope.groups.contains(&acl.resource_name),
-            _ => false,
+            ResourceType::TransactionalId => false,
+            // A mirror never adds these, whatever its state says.
+            _ => {
+                plan.release.push(acl.clone());
+                continue;
+            }
         };
+        // Another topic may get the name.
+        let is_abandoned =
+            is_topic && !is_in_scope && !scope.local_topics.contains(&acl.resource_name);
 
         // The application of a promoted topic may need it here, although the source is being cleaned up.
         let is_released = if is_topic {
@@ -85,10 +117,10 @@ pub fn plan_acls(
 
         match acl.permission {
             _ if is_released => plan.release.push(acl.clone()),
-            _ if implied.contains(acl) => {}
+            _ if implied.contains(acl) && !is_abandoned => {}
             Permission::Allow => plan.remove_allows.push(acl.clone()),
             // The mirror of a topic that the source has deleted still has its records.
-            Permission::Deny if is_topic && !is_in_scope => {}
+            Permission::Deny if is_topic && !is_in_scope && !is_abandoned => {}
             Permission::Deny => plan.remove_denies.push(acl.clone()),
         }
     }
@@ -153,8 +185,6 @@ fn map_principal(acl: &Acl, principals: &BTreeMap<String, String>) -> Acl {
 
 #[cfg(test)]
 mod tests {
-    use ottla_auth::Principal;
-
     use super::*;
 
     /// A name that ends in `+` is a prefix.
@@ -222,9 +252,37 @@ mod tests {
         let mut target = owned.clone();
         target.insert(topic("operator", Operation::Read, "orders"));
 
-        let scope = AclScope { promoted_topics: ["moved".to_owned()].into(), ..scope() };
+        let scope = AclScope {
+            promoted_topics: ["moved".to_owned()].into(),
+            local_topics: ["deleted".to_owned()].into(),
+            ..scope()
+        };
         let expected =
             AclPlan { remove_allows: vec![revoked], release: vec![promoted], ..AclPlan::default() };
         assert_eq!(plan_acls(&[], &target, &owned, &scope), expected);
+    }
+
+    #[test]
+    fn fence_is_not_copied_but_an_administrators_deny_is() {
+        let [marker, deny] = fence_acls("orders");
+        let added = |source: &[Acl]| {
+            plan_acls(source, &BTreeSet::new(), &BTreeSet::new(), &scope()).add_denies
+        };
+
+        assert_eq!(added(&[marker, deny.clone()]), []);
+        assert_eq!(added(std::slice::from_ref(&deny)), [deny]);
+    }
+
+    #[test]
+    fn acls_of_a_topic_that_is_no_longer_mirrored_are_removed_and_those_of_the_cluster_never() {
+        let source = [topic("a", Operation::Read, "*")];
+        let abandoned = topic("a", Operation::Read, "excluded");
+        let forged = deny(allow("a", Operation::Alter, ResourceType::Cluster, "kafka-cluster"));
+        let owned = BTreeSet::from([abandoned.clone(), forged.clone()]);
+
+        let plan = plan_acls(&source, &owned, &owned, &AclScope::default());
+        let expected =
+            AclPlan { remove_allows: vec![abandoned], release: vec![forged], ..AclPlan::default() };
+        assert_eq!(plan, expected);
     }
 }

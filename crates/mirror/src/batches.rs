@@ -68,6 +68,18 @@ impl SourceBatches {
         self.batches.last().map(|batch| batch.header().next_offset())
     }
 
+    /// Treats the batches from `high_watermark` on as corrupt. No checksum covers a batch's base offset.
+    pub(crate) fn limit_to(&mut self, high_watermark: Offset) {
+        let count = self.batches.partition_point(|it| it.header().base_offset < high_watermark);
+
+        if let Some(first) = self.batches.get(count) {
+            let offset = first.header().base_offset;
+            self.corruption =
+                Some(format!("its offset {offset} is beyond the high watermark {high_watermark}"));
+            self.batches.truncate(count);
+        }
+    }
+
     fn corrupt(self, reason: String) -> Self {
         Self { corruption: Some(reason), ..self }
     }

@@ -319,3 +319,6 @@ impl Copier {
         self.on_error("waiting for the partition's checkpoint in __ottla_mirrors".to_owned(), now);
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -16,7 +16,7 @@ mod status;
 mod throttle;
 mod topic_configs;
 
-pub use acls::{AclPlan, AclScope, plan_acls};
+pub use acls::{AclPlan, AclScope, fence_acls, plan_acls};
 pub use batches::{Comparison, SourceBatches, compare_batches};
 pub use copier::{
     Append, Copier, CopyRules, FetchResult, LocalLog, SourceRange, SourceRequest, SourceTopic,
@@ -29,4 +29,6 @@ pub use status::{
     PartitionStatus, STATUS_KEY, Stop, StopReason, SyncStatus, TopicStatus,
 };
 pub use throttle::Throttle;
-pub use topic_configs::{COPIED_KEYS, TopicConfigPlan, parse_copied_configs, plan_topic_configs};
+pub use topic_configs::{
+    COPIED_KEYS, TIMESTAMP_DIFFERENCE, TopicConfigPlan, parse_copied_configs, plan_topic_configs,
+};

@@ -23,7 +23,7 @@ pub const COPIED_KEYS: [&str; 11] = [
 ];
 
 /// Before Kafka 3.6, one config set both limits.
-const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
+pub const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
 /// With these, nothing is deleted or compacted away.
 const SAFE_VALUES: [(&str, &str); 3] =
     [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")];

@@ -13,7 +13,7 @@ use ottla_client::Connection;
 use ottla_config::MirrorConfig;
 use ottla_mirror::{FetchSession, SourceRequest};
 use ottla_types::{HostPort, LeaderEpoch, MonoTime, Offset, Timestamp, Uuid};
-use tokio::sync::watch;
+use tokio::sync::{OwnedSemaphorePermit, watch};
 
 use crate::context::{Context, Error, error_text};
 use crate::credentials::source_options;
@@ -24,8 +24,10 @@ use crate::mirror::Mirror;
 const LARGE_FETCH_BYTES: usize = 16 << 20;
 const SMALL_FETCH_BYTES: usize = 1 << 20;
 const FETCH_BYTES_MIN: usize = 1 << 10;
-/// A response may exceed the requested size by one batch, up to this.
+/// A response has at least one batch, which may have this size on a connection for large batches.
 const BATCH_BYTES_MAX: usize = 128 << 20;
+/// How long such a connection is used. There are few of them, so the fetchers take turns.
+const LARGE_BATCH_TIME: Duration = Duration::from_secs(30);
 /// What a response has beside the records.
 const RESPONSE_OVERHEAD_BYTES: usize = 4 << 20;
 /// A partition with more than this above its high watermark waits for its replicas.
@@ -85,7 +87,6 @@ struct Requests {
 struct SourceConnection {
     connection: Connection,
     id: u64,
-    response_bytes_max: usize,
 }
 
 pub(crate) struct Fetcher {
@@ -94,6 +95,10 @@ pub(crate) struct Fetcher {
     config: Arc<MirrorConfig>,
     address: HostPort,
     connection: Option<SourceConnection>,
+    /// Whether the last connection has failed, perhaps at a response that was too large.
+    has_failed: bool,
+    /// Set while the connection accepts large batches, with the time at which it is closed.
+    large_batch_turn: Option<(OwnedSemaphorePermit, MonoTime)>,
     slots: Vec<Slot>,
     index: wire::SlotIndex,
     session: FetchSession<usize, FetchPosition>,
@@ -113,6 +118,8 @@ impl Fetcher {
             config,
             address,
             connection: None,
+            has_failed: false,
+            large_batch_turn: None,
             slots: Vec::new(),
             index: wire::SlotIndex::default(),
             session: FetchSession::default(),
@@ -144,18 +151,12 @@ impl Fetcher {
         }));
         self.next_obstacle_check = MonoTime::ZERO;
         self.session.restart();
-
-        let required = self.response_bytes_max();
-        self.connection.take_if(|it| it.response_bytes_max < required);
-    }
-
-    fn response_bytes_max(&self) -> usize {
-        let batch_bytes = self.slots.iter().map(|it| it.assigned.partition.batch_bytes_max).max();
-        LARGE_FETCH_BYTES + batch_bytes.unwrap_or(0).min(BATCH_BYTES_MAX) + RESPONSE_OVERHEAD_BYTES
     }
 
     fn fail_all(&mut self, error: &str) {
         self.connection = None;
+        self.large_batch_turn = None;
+        self.has_failed = true;
         (0..self.slots.len())
             .for_each(|slot| self.fail(slot, format!("{}: {error}", self.address)));
     }
@@ -207,21 +208,30 @@ impl Fetcher {
     }
 
     async fn connect(&mut self) -> Result<SourceConnection, Error> {
+        let now = self.context.node.clock.now();
+        if self.large_batch_turn.take_if(|(_, end)| *end <= now).is_some() {
+            self.connection = None;
+        }
         if let Some(open) = self.connection.as_ref().filter(|it| !it.connection.is_closed()) {
             return Ok(open.clone());
         }
 
-        let response_bytes_max = self.response_bytes_max();
+        // The source decides about `max.message.bytes`, so that alone must not raise the limit of every connection.
+        let may_have_large_batches =
+            self.slots.iter().any(|it| it.assigned.partition.batch_bytes_max > LARGE_FETCH_BYTES);
+        if std::mem::take(&mut self.has_failed) && may_have_large_batches {
+            let permit = self.mirror.large_batch_connections.clone().try_acquire_owned().ok();
+            self.large_batch_turn = permit.map(|it| (it, now.after(LARGE_BATCH_TIME)));
+        }
+        let records_bytes_max =
+            if self.large_batch_turn.is_some() { BATCH_BYTES_MAX } else { LARGE_FETCH_BYTES };
+
         let mut options = source_options(&self.context, &self.config).await?.connection;
-        options.outbound.response_size_max = response_bytes_max;
+        options.outbound.response_size_max = records_bytes_max + RESPONSE_OVERHEAD_BYTES;
         let connection = Connection::open(self.address.clone(), &options).await?;
 
         self.session = FetchSession::default();
-        let opened = SourceConnection {
-            connection,
-            id: self.context.next_connection_id(),
-            response_bytes_max,
-        };
+        let opened = SourceConnection { connection, id: self.context.next_connection_id() };
         Ok(self.connection.insert(opened).clone())
     }
 

@@ -14,6 +14,8 @@ use crate::sync::SyncReport;
 
 /// How many fetches of one mirror may ask for a large response at a time.
 const LARGE_FETCHES_MAX: usize = 8;
+/// How many of its connections may accept a batch that exceeds such a response.
+const LARGE_BATCH_CONNECTIONS_MAX: usize = 4;
 
 pub(crate) struct Mirror {
     pub(crate) name: String,
@@ -26,6 +28,7 @@ pub(crate) struct Mirror {
     pub(crate) error: Mutex<Option<String>>,
     pub(crate) throttle: Mutex<Throttle>,
     pub(crate) large_fetches: Semaphore,
+    pub(crate) large_batch_connections: Arc<Semaphore>,
     pub(crate) fetched_bytes: AtomicU64,
     pub(crate) throttled_ms: AtomicU64,
     /// Set while this broker syncs the mirror.
@@ -42,6 +45,7 @@ impl Mirror {
             error: Mutex::default(),
             throttle: Mutex::default(),
             large_fetches: Semaphore::new(LARGE_FETCHES_MAX),
+            large_batch_connections: Arc::new(Semaphore::new(LARGE_BATCH_CONNECTIONS_MAX)),
             fetched_bytes: AtomicU64::new(0),
             throttled_ms: AtomicU64::new(0),
             sync: Mutex::default(),

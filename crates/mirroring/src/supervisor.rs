@@ -26,6 +26,8 @@ struct Tasks {
     /// With the config for which its connections were opened.
     router: Option<(Task, Arc<MirrorConfig>)>,
     sync: Option<Task>,
+    /// The numbers of copied and of promoted topics that were logged last.
+    topic_counts: (usize, usize),
 }
 
 pub(crate) async fn run(context: Arc<Context>) {
@@ -93,7 +95,15 @@ fn reconcile(context: &Arc<Context>, image: &ClusterImage, tasks: &mut BTreeMap<
             .config
             .send_if_modified(|current| std::mem::replace(current, config.clone()) != config);
         update_partitions(context, image, &mirror, &topics);
-        update_tasks(context, image, &mirror, tasks.entry(name).or_default());
+
+        let tasks = tasks.entry(name).or_default();
+        update_tasks(context, image, &mirror, tasks);
+
+        let promoted = topics.iter().filter(|(_, topic)| topic.is_promoted()).count();
+        let copied = topics.len() - promoted;
+        if std::mem::replace(&mut tasks.topic_counts, (copied, promoted)) != (copied, promoted) {
+            tracing::info!(mirror = %mirror.name, copied, promoted, "updated the mirror's topics");
+        }
     }
 }
 
@@ -225,7 +235,8 @@ fn update_tasks(
     tasks: &mut Tasks,
 ) {
     let Some(config) = mirror.config() else {
-        *tasks = Tasks::default();
+        tasks.router = None;
+        tasks.sync = None;
         *mirror.sync.lock() = None;
         return;
     };

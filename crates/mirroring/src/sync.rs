@@ -5,11 +5,12 @@
 
 mod acls;
 mod commits;
+mod gaps;
 mod groups;
 mod late_writes;
 mod topics;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -81,6 +82,9 @@ struct Syncer {
     clusters: Option<Clusters>,
     report: SyncReport,
     commits: Commits,
+    /// The groups whose stable offsets have not been read since the last sync request.
+    unstable_groups: BTreeSet<String>,
+    next_gap_check: MonoTime,
     /// The time of the last successful full round, and the config that it had.
     last_full_round: Option<(MonoTime, Arc<MirrorConfig>)>,
 }
@@ -95,12 +99,15 @@ pub(crate) async fn run(context: Arc<Context>, mirror: Arc<Mirror>) {
         clusters: None,
         report,
         commits: Commits::default(),
+        unstable_groups: BTreeSet::new(),
+        next_gap_check: MonoTime::ZERO,
         last_full_round: None,
     };
     let mut next_round = MonoTime::ZERO;
 
     loop {
         syncer.publish();
+        syncer.remove_committed_gaps().await;
         let config = configs.borrow_and_update().clone();
 
         if let Some(config) =
@@ -210,7 +217,15 @@ impl Syncer {
 
         // Fail early if the source is unreachable. A failure with the groups must not keep topics from being created.
         clusters.source.client().connect_to_any_broker().await?;
-        let groups_result = groups::read_offsets(clusters, &mut snapshot, is_requested).await;
+        let is_selected =
+            |topic: &str| local.contains_key(topic) || clusters.config.matches_topic(topic);
+        let requires_stable = |id: &str| is_requested || self.unstable_groups.contains(id);
+        let groups_result =
+            groups::read_offsets(clusters, &mut snapshot, &is_selected, &requires_stable).await;
+        if groups_result.is_ok() {
+            let failed = snapshot.failures.keys().filter(|id| requires_stable(id));
+            self.unstable_groups = failed.cloned().collect();
+        }
 
         let metadata = clusters.source.client().metadata(None, false).await?;
         clusters.source.client().forget_topics();

@@ -77,10 +77,9 @@ pub struct Replica<S: Storage> {
     truncation_pending: bool,
     /// Whether this sole replica has just lost leadership, and the sync in progress will still commit its last records.
     final_commit_pending: bool,
-    /// The current leader's last reported log start offset; [`UNKNOWN_START`] if there is none.
+    /// The current leader's last reported log start offset; [`UNKNOWN_START`] if there is none. On a mirror's leader, it
+    /// is the source's, until the high watermark has reached it.
     leader_log_start: Offset,
-    /// The log start offset that a mirror's leader sets as soon as the high watermark allows it; zero if there is none.
-    pending_log_start: Offset,
 }
 
 impl<S: Storage> Replica<S> {
@@ -108,7 +107,6 @@ impl<S: Storage> Replica<S> {
             truncation_pending: false,
             final_commit_pending: false,
             leader_log_start: UNKNOWN_START,
-            pending_log_start: Offset::ZERO,
         };
 
         if replica.role.is_sole_replica() {
@@ -228,7 +226,9 @@ impl<S: Storage> Replica<S> {
         self.log.set_config(log);
         self.settings = settings;
         // If tiering was just enabled, the leader copies records that this replica may not have.
-        self.log.lower_log_start_offset(self.leader_log_start);
+        if self.leader().is_none() {
+            self.log.lower_log_start_offset(self.leader_log_start);
+        }
         // Disabling tiered storage drops the imported records, even those that were not committed yet.
         let raised = self.raise_high_watermark(self.log.log_start_offset());
         let changes = self.advance_high_watermark();
@@ -262,7 +262,6 @@ impl<S: Storage> Replica<S> {
         );
         if self.role.epoch() != epoch {
             self.leader_log_start = UNKNOWN_START;
-            self.pending_log_start = Offset::ZERO;
         }
 
         let end = self.log.end_offset();
@@ -302,9 +301,7 @@ impl<S: Storage> Replica<S> {
             return None;
         }
         self.high_watermark = to;
-        if self.pending_log_start > Offset::ZERO {
-            self.apply_pending_log_start();
-        }
+        self.apply_pending_log_start();
         self.assert_invariants();
         Some(to)
     }

@@ -122,6 +122,11 @@ impl PartitionCut {
         self.log_end.saturating_sub(self.diverges_at.max(self.log_start))
     }
 
+    /// The number of offsets that precede the source's log.
+    pub(super) fn older_offsets(&self) -> u64 {
+        self.saves_before.min(self.diverges_at).saturating_sub(self.log_start)
+    }
+
     fn offset(&self) -> u64 {
         if self.copies_again { 0 } else { self.diverges_at }
     }

@@ -1,7 +1,6 @@
 //! Makes a mirror's topics writable: after the last record has arrived, or at once.
 
 mod convergence;
-mod fence;
 
 use std::time::Duration;
 
@@ -12,6 +11,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use super::definition::{self, POLL_INTERVAL};
+use super::fence::Fence;
 use super::report::{MirrorReport, fetch_report};
 use super::topics::{TopicFilter, alter_topics};
 use crate::{Exit, Failure, Reporter};
@@ -116,7 +116,7 @@ async fn prepare(
     };
 
     let fence = match &options.fence {
-        Some(source) => Some(fence::Fence::plan(source, topics).await?),
+        Some(source) => Some(Fence::plan(source, topics).await?),
         None => None,
     };
     let prepared = async {
@@ -141,7 +141,7 @@ async fn prepare(
         && let Err(error) = fence.lower().await
     {
         reporter.warn(&format!(
-            "the source still denies writes: {error}; delete the DENY ACLs for User:* there"
+            "the source still denies writes: {error}; delete the DENY ACLs for User:* and User:ottla-mirror-fence there"
         ));
     }
     Err(failure)

@@ -13,6 +13,7 @@ use super::cut::{CutPlan, PartitionCut};
 use super::definition::{
     POLL_INTERVAL, Settings, SyncRequest, delete_client_keys, list_definitions,
 };
+use super::fence::Fence;
 use super::report::{BrokerReports, TopicReport, fetch_report};
 use super::topics::{TopicFilter, alter_topics};
 use super::verify::{COMPARISONS_MAX, log_pair, may_be_compacted};
@@ -108,8 +109,13 @@ impl ReversePlan {
         self.topics.iter().map(|(topic, _)| topic.topic.clone()).collect()
     }
 
-    /// Compares both sides as they are now.
-    pub async fn plan_cuts(&self, admin: &Admin, source: &Admin) -> Result<CutPlan, Failure> {
+    /// Compares both sides as they are now. `settings` are those of the new mirror.
+    pub async fn plan_cuts(
+        &self,
+        admin: &Admin,
+        source: &Admin,
+        settings: &Settings,
+    ) -> Result<CutPlan, Failure> {
         let mut cuts = Vec::new();
 
         for (topic, _) in &self.topics {
@@ -123,8 +129,28 @@ impl ReversePlan {
             cuts.extend(planned.await.into_iter().collect::<Result<Vec<_>, _>>()?);
         }
 
-        cuts.iter_mut().for_each(|cut| cut.saves_before = 0);
+        // The operator has chosen to delete what the source has deleted.
+        if own_retention(settings) == Some("false") {
+            cuts.iter_mut().for_each(|cut| cut.saves_before = 0);
+        }
         Ok(CutPlan::for_reversal(cuts))
+    }
+
+    /// Fails if the mirror would delete older records that only this cluster has, unless `settings` decide about them.
+    pub fn check_older_records(cuts: &CutPlan, settings: &Settings) -> Result<(), Failure> {
+        let older = cuts.partitions.iter().filter(|it| it.older_offsets() > 0);
+        let older = Vec::from_iter(
+            older.map(|it| format!("{}-{} ({})", it.topic, it.partition, it.older_offsets())),
+        );
+        if older.is_empty() || own_retention(settings).is_some() {
+            return Ok(());
+        }
+
+        let message =
+            format!("this cluster has older offsets than --source: {}", abbreviate_list(&older));
+        Err(Failure::new(Exit::Conflict, message).with_hint(
+            "Keep them with --own-retention, or let the mirror delete them with --own-retention=false.",
+        ))
     }
 
     /// Defines the mirror, and makes the topics read-only and paused. Then plans the cuts, which no write can outdate.
@@ -147,9 +173,10 @@ impl ReversePlan {
             }
             delete_client_keys(current, &mut settings);
             settings.insert("closed".to_owned(), None);
+            settings.insert("paused".to_owned(), None);
         }
-        SyncRequest::send(admin, &self.name, current.as_ref().map(|it| &it.config), settings)
-            .await?;
+        let config = current.as_ref().map(|it| &it.config);
+        SyncRequest::send(admin, &self.name, config, settings.clone()).await?;
 
         let changes = |link: &MirrorLink| {
             vec![(SOURCE, Some(link.to_string())), (PAUSED, Some("true".to_owned()))]
@@ -161,7 +188,8 @@ impl ReversePlan {
         .await?;
 
         self.wait_until_frozen(admin).await?;
-        self.plan_cuts(admin, source).await
+        Fence::find(admin, &self.topics()).await?.lower().await?;
+        self.plan_cuts(admin, source, &settings).await
     }
 
     async fn wait_until_frozen(&self, admin: &Admin) -> Result<(), Failure> {
@@ -193,4 +221,8 @@ impl ReversePlan {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
+}
+
+fn own_retention(settings: &Settings) -> Option<&str> {
+    settings.get("own.retention")?.as_deref()
 }

@@ -253,11 +253,13 @@ impl ProduceState {
             }
 
             let batch = client_batch(ctx, acks, records)?;
-            // Only the brokers' registries may append conditionally.
-            if partition.topic().as_str() == ottla_registry_service::TOPIC
-                && expected_end_offset(&batch.records).is_some()
-                && !ctx.permissions.allows_on_cluster(Operation::ClusterAction)
-            {
+            let is_for_brokers = match partition.topic().as_str() {
+                ottla_registry_service::TOPIC => expected_end_offset(&batch.records).is_some(),
+                // Its records decide which ACLs a mirror deletes.
+                ottla_partitions::MIRROR_STATE_TOPIC => true,
+                _ => false,
+            };
+            if is_for_brokers && !ctx.permissions.allows_on_cluster(Operation::ClusterAction) {
                 return Err(ErrorCode::ClusterAuthorizationFailed.into());
             }
             Ok((partition, batch))

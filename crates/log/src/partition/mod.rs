@@ -105,9 +105,9 @@ pub struct PartitionLog<S: Storage> {
     /// Whether the log end offset comes from a clean shutdown and has not been verified against the last batch yet.
     end_unverified: bool,
     /// Number of truncations, so that a move to another log directory can detect them.
-    truncations: u64,
+    truncations: u32,
     /// The value of `truncations` after the last full truncation.
-    last_full_truncation: u64,
+    last_full_truncation: u32,
     journal_state: JournalState,
     cursors: ReadCursors,
     timestamp_bounds: Option<Box<TimestampBounds>>,

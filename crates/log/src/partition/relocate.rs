@@ -39,16 +39,16 @@ pub enum RelocateError {
 pub struct Relocation<S: Storage> {
     future: Box<PartitionLog<S>>,
     /// Number of truncations of the current log that the future log has applied.
-    truncations: u64,
+    truncations: u32,
     /// Corruption found in the copied records, and the current log's truncation count when they were selected. The
     /// records are read without the lock, so a concurrent truncation can look like corruption. The error is therefore
     /// reported only if the count is unchanged.
-    deferred_error: Option<Box<(u64, BatchError)>>,
+    deferred_error: Option<Box<(u32, BatchError)>>,
     /// Whether the future log's first snapshot came from the current log. Closing an empty log writes one too.
     has_inherited: bool,
     /// The current log's start offset, local start offset and truncation count when it had no state to inherit. Finding
     /// that out can scan a segment.
-    stateless_at: Option<Box<(Offset, Offset, u64)>>,
+    stateless_at: Option<Box<(Offset, Offset, u32)>>,
 }
 
 /// Records to copy, selected under the log's lock and read without it.
@@ -57,7 +57,7 @@ pub struct CopyJob<S: Storage> {
     range: Option<SegmentRange<S::File>>,
     /// The offset at which the current log continues after the range. No batch in the range may end after it.
     limit: Offset,
-    truncations: u64,
+    truncations: u32,
     start: Offset,
     reaches_end: bool,
 }

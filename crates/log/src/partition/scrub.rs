@@ -33,7 +33,7 @@ pub struct ScrubJob<S: Storage> {
     next_base: Offset,
     epochs: LeaderEpochs,
     bases: Vec<Offset>,
-    truncations: u64,
+    truncations: u32,
 }
 
 impl<S: Storage> ScrubJob<S> {

@@ -23,7 +23,7 @@ pub struct TimestampedOffset {
 #[derive(Debug, Default)]
 pub(super) struct TimestampBounds {
     /// The log's truncation count when the entries were added.
-    truncations: u64,
+    truncations: u32,
     /// No record below the offset has a later timestamp. Both ascend. Retention and compaction only remove records, so
     /// the entries stay true.
     entries: Vec<(Offset, Timestamp)>,

@@ -202,7 +202,11 @@ impl ControllerOperation<'_> {
         let mirror_changes = changes.extract_if(.., |(name, _)| name.starts_with(PREFIX));
 
         for (name, value) in Vec::from_iter(mirror_changes) {
-            if value.is_some() && value.as_ref() != current.and_then(|it| it.get(&name)) {
+            // Comparing a secret would confirm a guess.
+            let is_secret = self.rules.is_sensitive(resource.kind, &name);
+            let is_kept = !is_secret && value.as_ref() == current.and_then(|it| it.get(&name));
+
+            if value.is_some() && !is_kept {
                 return Err(invalid(format!(
                     "{name} can be changed only with IncrementalAlterConfigs."
                 )));

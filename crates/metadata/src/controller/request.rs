@@ -510,6 +510,11 @@ pub trait ConfigRules: Send {
     /// Whether the config is a list, to which values can be added.
     fn is_list(&self, kind: ConfigKind, name: &str) -> bool;
 
+    /// Whether the config's value is never described.
+    fn is_sensitive(&self, _kind: ConfigKind, _name: &str) -> bool {
+        true
+    }
+
     /// The default value.
     fn default_value(&self, kind: ConfigKind, name: &str) -> Option<String>;
 

@@ -27,6 +27,7 @@ impl Copier {
             return None;
         }
 
+        records.limit_to(high_watermark);
         if records.batches.is_empty() {
             self.required_bytes = self.required_bytes.max(records.incomplete_len.unwrap_or(0));
             if let Some(reason) = &records.corruption {

@@ -13,6 +13,9 @@ use super::wire::FetchedPartition;
 use crate::context::{Context, Error, error_text};
 use crate::led_partition::LedPartition;
 
+/// The batches that may wait for the restart of their logs. Converted ones can be far larger than the response.
+const RESTARTING_BYTES_MAX: usize = 32 << 20;
+
 /// A response that is being applied.
 struct Response {
     context: Arc<Context>,
@@ -56,35 +59,45 @@ impl Fetcher {
 impl Response {
     fn apply(&self, fetched: Vec<(usize, Arc<LedPartition>, FetchedPartition)>) -> Vec<Appended> {
         let mut appended = Vec::new();
-        let mut restarts = Vec::new();
-        let mut after_restart = Vec::new();
+        let mut restarting = Vec::new();
+        let mut restarting_bytes = 0;
 
         for (slot, partition, data) in fetched {
             let Some(append) = self.plan(&partition, data) else { continue };
-
-            if let Some(start) = append.restart_at {
-                let replica = partition.replica.clone();
-                restarts.push(MirrorRestart {
-                    partition: replica,
-                    epoch: partition.epoch,
-                    end: append.end,
-                    start,
-                });
-                after_restart.push((slot, partition, append));
-            } else {
+            if append.restart_at.is_none() {
                 appended.extend(self.append(slot, &partition, &append));
+                continue;
+            }
+
+            restarting_bytes += batch_bytes(&append);
+            restarting.push((slot, partition, append));
+            if restarting_bytes > RESTARTING_BYTES_MAX {
+                appended.extend(self.restart_and_append(&std::mem::take(&mut restarting)));
+                restarting_bytes = 0;
             }
         }
 
+        appended.extend(self.restart_and_append(&restarting));
+        appended
+    }
+
+    /// Restarts many logs at once, because that rewrites the checkpoint files.
+    fn restart_and_append(&self, planned: &[(usize, Arc<LedPartition>, Append)]) -> Vec<Appended> {
+        let restarts = Vec::from_iter(planned.iter().map(|(_, partition, append)| MirrorRestart {
+            partition: partition.replica.clone(),
+            epoch: partition.epoch,
+            end: append.end,
+            start: append.restart_at.unwrap_or(append.end),
+        }));
         let results = self.context.replicas.directories.restart_mirrors(&restarts);
-        for ((slot, partition, append), is_restarted) in after_restart.into_iter().zip(results) {
+
+        let mut appended = Vec::new();
+        for ((slot, partition, append), is_restarted) in planned.iter().zip(results) {
             if is_restarted {
-                appended.extend(self.append(slot, &partition, &append));
+                appended.extend(self.append(*slot, partition, append));
             } else {
-                self.fail(
-                    &partition,
-                    "failed to restart the local log at the source's offsets".to_owned(),
-                );
+                let error = "failed to restart the local log at the source's offsets";
+                self.fail(partition, error.to_owned());
             }
         }
         appended
@@ -151,10 +164,14 @@ impl Response {
         }
 
         let end = append.batches.last().map_or(end, |batch| batch.header().next_offset());
-        Some((slot, end, append.batches.iter().map(|batch| batch.bytes().len()).sum()))
+        Some((slot, end, batch_bytes(append)))
     }
 
     fn fail(&self, partition: &LedPartition, error: String) {
         partition.update(|copier| copier.on_error(error, self.context.node.clock.now()));
     }
+}
+
+fn batch_bytes(append: &Append) -> usize {
+    append.batches.iter().map(|batch| batch.bytes().len()).sum()
 }

@@ -12,6 +12,7 @@ use ottla_protocol::offset_for_leader_epoch_request::{
 use ottla_protocol::{ListOffsetsRequest, OffsetForLeaderEpochRequest};
 use ottla_types::{ErrorCode, LeaderEpoch, Offset, Timestamp};
 
+use super::wire::source_offset;
 use super::{Fetcher, SourceConnection};
 use crate::context::{API_TIMEOUT, Error, error_text};
 
@@ -122,8 +123,8 @@ impl Fetcher {
                     "offsets of the source".to_owned()
                 });
                 let result = checked
-                    .map(|()| Offset::from_wire(found.offset))
-                    .map_err(|error| error_text(&error));
+                    .map_err(|error| error_text(&error))
+                    .and_then(|()| source_offset(found.offset));
                 results.0.extend(
                     self.index.find(&topic.name, found.partition_index).map(|slot| (slot, result)),
                 );

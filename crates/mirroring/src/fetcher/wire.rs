@@ -17,6 +17,8 @@ use crate::context::{Error, error_text};
 
 /// The last version that identifies topics by name.
 const LAST_VERSION_WITH_NAMES: i16 = 12;
+/// Leaves room for this cluster's own records after a promotion.
+const OFFSET_LIMIT: i64 = 1 << 62;
 /// A large response from a distant source takes this long at 300 kB/s.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// An idle fetch that takes this long shows that the connection is dead.
@@ -179,14 +181,22 @@ fn is_session_error(code: ErrorCode) -> bool {
     )
 }
 
+/// Returns `None` for an offset that is absent.
+pub(super) fn source_offset(wire: i64) -> Result<Option<Offset>, String> {
+    if wire >= OFFSET_LIMIT {
+        return Err(format!("the source has sent offset {wire}, but the limit is 2^62"));
+    }
+    Ok(Offset::from_wire(wire))
+}
+
 fn to_fetched(data: &PartitionData) -> Result<FetchedPartition, String> {
     BrokerError::check(data.error_code, None, || "fetch from the source".to_owned())
         .map_err(|error| error_text(&error))?;
 
     Ok(FetchedPartition {
-        high_watermark: Offset::from_wire(data.high_watermark)
+        high_watermark: source_offset(data.high_watermark)?
             .ok_or("the source has sent no high watermark")?,
-        log_start: Offset::from_wire(data.log_start_offset).unwrap_or_default(),
+        log_start: source_offset(data.log_start_offset)?.unwrap_or_default(),
         records: data.records.as_ref().and_then(|it| it.as_bytes()).cloned().unwrap_or_default(),
     })
 }

@@ -37,9 +37,13 @@ impl Syncer {
         let mut scope = AclScope::default();
         scope.topics.extend(selection.topics.keys().cloned());
         scope.groups.extend(snapshot.groups.keys().chain(snapshot.share_groups.keys()).cloned());
-        scope.promoted_topics.extend(
-            local.iter().filter(|(_, it)| it.mirror.is_promoted()).map(|(name, _)| name.clone()),
-        );
+        for (name, topic) in local {
+            if topic.mirror.is_promoted() {
+                scope.promoted_topics.insert(name.clone());
+            } else {
+                scope.local_topics.insert(name.clone());
+            }
+        }
         scope.principals.clone_from(&clusters.config.principals);
         scope.transactional_ids = match clusters.source.list_transactions().await {
             Err(ClientError::Unsupported { .. }) => BTreeSet::new(),

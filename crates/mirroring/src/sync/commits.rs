@@ -21,8 +21,9 @@ use crate::context::{Context, Error, error_text, local_admin};
 /// group would expire on this cluster alone.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Offsets that were read for one of these may name other records in another.
-type TopicIdentity = (TopicId, MirrorLink, Vec<Cut>);
+/// Offsets that were read for one of these may name other records in another. The last field is whether the topic is
+/// paused: a reversal ends with its resumption, and hands its groups over to the mirror.
+type TopicIdentity = (TopicId, MirrorLink, Vec<Cut>, bool);
 
 #[derive(Default)]
 pub(super) struct Commits {
@@ -34,10 +35,11 @@ pub(super) struct Commits {
 }
 
 impl Commits {
-    /// Drops the waiting snapshots if a topic has been deleted, cut or promoted.
+    /// Drops the waiting snapshots if a topic has been deleted, cut, paused, resumed or promoted.
     pub(super) fn discard_outdated(&mut self, local: &LocalTopics) {
-        let identity =
-            |it: &LocalTopic| (it.metadata.id, it.mirror.link.clone(), it.mirror.cuts.clone());
+        let identity = |LocalTopic { metadata, mirror }: &LocalTopic| {
+            (metadata.id, mirror.link.clone(), mirror.cuts.clone(), mirror.is_paused)
+        };
         let current: BTreeMap<_, _> =
             local.iter().map(|(name, it)| (name.clone(), identity(it))).collect();
 

@@ -2,34 +2,60 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use ottla_client::{Admin, ClientError, ClusterMetadata, GroupListing, OffsetSpec, TopicMetadata};
 use ottla_mirror::{GroupOffsets, OffsetSnapshot, PartitionName};
-use ottla_types::{ErrorCode, Offset};
+use ottla_types::{BoxFuture, ErrorCode, Offset};
 
-use super::{Clusters, concurrently};
+use super::{CONCURRENCY, Clusters, concurrently};
 use crate::context::{Error, error_text};
 
-/// With `requires_stable`, it waits for the offsets of open transactions.
+/// The memory that the offsets of one snapshot may take.
+const SNAPSHOT_BYTES_MAX: usize = 256 << 20;
+/// What an entry takes beside its strings.
+const ENTRY_BYTES: usize = 100;
+
+/// Keeps the offsets of the topics that `is_selected` accepts. For the groups that `requires_stable` accepts, it waits
+/// for the offsets of open transactions.
 pub(super) async fn read_offsets(
     clusters: &Clusters,
     snapshot: &mut OffsetSnapshot,
-    requires_stable: bool,
+    is_selected: &(dyn Fn(&str) -> bool + Sync),
+    requires_stable: &(dyn Fn(&str) -> bool + Sync),
 ) -> Result<(), Error> {
     let mut groups = clusters.source.list_groups().await?;
     groups.retain(|group| clusters.config.matches_group(&group.id));
 
-    let results = concurrently(groups, |group| {
+    let read = |group: GroupListing| -> BoxFuture<'static, _> {
         let source = clusters.source.clone();
+        let requires_stable = requires_stable(&group.id);
         Box::pin(async move { (read_group(&source, &group, requires_stable).await, group) })
-    });
+    };
+    let mut pending = groups.into_iter();
+    let mut running = FuturesUnordered::from_iter(pending.by_ref().take(CONCURRENCY).map(read));
 
-    for (result, group) in results.await {
+    let mut bytes = 0;
+    while let Some((result, group)) = running.next().await {
+        running.extend(pending.next().map(read));
+        bytes += ENTRY_BYTES + group.id.len();
+
         let groups =
             if is_share_group(&group) { &mut snapshot.share_groups } else { &mut snapshot.groups };
         match result {
-            Ok(offsets) => drop(groups.insert(group.id, offsets)),
+            Ok(mut offsets) => {
+                offsets.retain(|(topic, _), _| is_selected(topic));
+                for ((topic, _), (_, metadata)) in &offsets {
+                    bytes += ENTRY_BYTES + topic.len() + metadata.len();
+                }
+                groups.insert(group.id, offsets);
+            }
             Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {}
             Err(error) => drop(snapshot.failures.insert(group.id, error_text(&error))),
+        }
+
+        if bytes > SNAPSHOT_BYTES_MAX {
+            return Err("the group offsets exceed 256 MiB; select fewer groups with --group".into());
         }
     }
     Ok(())

@@ -8,7 +8,7 @@ use ottla_client::{
 };
 use ottla_config::{MirrorConfig, RawConfigs, validate_topic_config};
 use ottla_metadata::mirror::{COPIED_CONFIGS, MirrorLink, SOURCE};
-use ottla_mirror::{COPIED_KEYS, OffsetSnapshot, plan_topic_configs};
+use ottla_mirror::{COPIED_KEYS, OffsetSnapshot, TIMESTAMP_DIFFERENCE, plan_topic_configs};
 use ottla_types::{ErrorCode, TopicId, TopicName};
 
 use super::{Clusters, LocalTopics, Syncer, concurrently};
@@ -17,6 +17,8 @@ use crate::context::{Error, error_text};
 /// The controller creates at most 10,000 partitions in one request.
 const PARTITIONS_PER_REQUEST: usize = 5_000;
 const WARNINGS_MAX: usize = 20;
+/// No config that is read has a longer value.
+const CONFIG_LEN_MAX: usize = 512;
 
 /// The source's topics that the mirror copies.
 #[derive(Default)]
@@ -249,9 +251,10 @@ pub(super) async fn describe_configs(
                 .contains(&key.as_str())
             {
                 true => key.starts_with("retention.") || validate_topic_config(key, value).is_ok(),
-                false => key == SOURCE || key.starts_with("message.timestamp."),
+                false => key == SOURCE || key == TIMESTAMP_DIFFERENCE,
             };
             let values = entries.into_iter().filter_map(|entry| Some((entry.name, entry.value?)));
+            let values = values.filter(|(_, value)| value.len() <= CONFIG_LEN_MAX);
             Ok((name, values.filter(is_usable).collect()))
         })
     });

@@ -14,6 +14,9 @@ use super::append::notify_followers;
 use super::{ANY_EPOCH, FollowError, Partition, PartitionConfig, leader_replica};
 use crate::rejection::Rejection;
 
+/// Each takes memory, and the source decides how many there are.
+const OPEN_TRANSACTIONS_MAX: usize = 100_000;
+
 /// The log of a partition that is or was a mirror, as its leader sees it.
 #[derive(Clone, Debug)]
 pub struct MirrorLogState {
@@ -90,6 +93,8 @@ impl<S: Storage> Partition<S> {
             Some("fewer replicas than min.insync.replicas are in sync")
         } else if local_limit.is_some_and(|limit| limit < log.uncopied_bytes(last_stable)) {
             Some("more than local.retention.bytes wait for their copy to tiered storage")
+        } else if log.open_transactions().nth(OPEN_TRANSACTIONS_MAX).is_some() {
+            Some("the source has more than 100,000 open transactions in the partition")
         } else {
             None
         };
@@ -210,11 +215,8 @@ impl<S: Storage> Partition<S> {
         })??;
 
         // Compaction has removed the values that the discarded records had replaced.
-        Some(if self.may_be_compacted_beyond(offset) || offset < start {
-            Offset::ZERO
-        } else {
-            offset
-        })
+        let is_compacted = self.cleaned_offset().is_some_and(|cleaned| offset < cleaned);
+        Some(if is_compacted || offset < start { Offset::ZERO } else { offset })
     }
 
     pub(crate) fn cut(&self, offset: Offset) -> Result<(), FollowError> {
@@ -242,8 +244,9 @@ impl<S: Storage> Partition<S> {
         let end = log.end_offset();
         let has_own_records =
             log.log_start_offset() < end && log.last_record_epoch() >= Some(log.first_own_epoch());
+        let has_appended = replica.leader().is_some_and(|leader| leader.epoch_start() < end);
 
-        if gap == 0 || has_own_records {
+        if gap == 0 || has_own_records || has_appended {
             return Ok(None);
         }
         replica.append_gap(gap_batch(end, gap, now), now)

@@ -393,7 +393,7 @@ impl<S: Storage> Partition<S> {
         if removed && lost > 0 && !self.is_mirror() {
             tracing::warn!(%partition, %end, %before, lost, "truncated committed records, after an unclean leader election or to replicate a compacted log again");
         } else if removed && lost > 0 {
-            tracing::warn!(%partition, %end, %before, lost, "truncated mirrored records, which are fetched again");
+            tracing::info!(%partition, %end, %before, "truncated mirrored records");
         } else if removed {
             tracing::info!(%partition, %end, %before, "truncated uncommitted records");
         }

@@ -91,6 +91,11 @@ impl<S: Storage> Replica<S> {
         {
             return Err(FollowError::Begins(old_end));
         }
+        if let Some(leader_start) = leader_start
+            && self.has_missed_cut(leader_start)
+        {
+            return Err(FollowError::Begins(leader_start));
+        }
 
         if !records.is_empty() {
             match self.log.append_as_follower(records, sent.leader_epoch, now) {

@@ -4,7 +4,7 @@ use ottla_log::{AppendError, LogError, NO_OWN_EPOCH, Storage};
 use ottla_record::Batch;
 use ottla_types::{LeaderEpoch, Offset, WallTime};
 
-use super::{Changes, FollowError, Replica, TruncateError, TruncationOutcome};
+use super::{Changes, FollowError, Replica, TruncateError, TruncationOutcome, UNKNOWN_START};
 use crate::Role;
 
 impl<S: Storage> Replica<S> {
@@ -35,7 +35,7 @@ impl<S: Storage> Replica<S> {
         let appended =
             self.log.append_mirrored(batches, epoch, now).map_err(FollowError::Refused)?;
 
-        self.pending_log_start = self.pending_log_start.max(log_start);
+        self.leader_log_start = self.pending_log_start().unwrap_or_default().max(log_start);
         self.apply_pending_log_start();
         let changes = self.advance_high_watermark();
 
@@ -44,12 +44,19 @@ impl<S: Storage> Replica<S> {
         Ok(Changes { grown: appended.is_some(), log_start, ..changes })
     }
 
+    /// The log start offset that a mirror's leader sets as soon as the high watermark allows it.
+    fn pending_log_start(&self) -> Option<Offset> {
+        let is_pending = self.leader_log_start != UNKNOWN_START && self.leader().is_some();
+        is_pending.then_some(self.leader_log_start)
+    }
+
     pub(super) fn apply_pending_log_start(&mut self) {
-        let start = self.pending_log_start.min(self.high_watermark);
+        let Some(pending) = self.pending_log_start() else { return };
+        let start = pending.min(self.high_watermark);
 
         // It fails only if the log has failed, which every other call reports.
-        if self.delete_records(start).is_ok() && start == self.pending_log_start {
-            self.pending_log_start = Offset::ZERO;
+        if self.delete_records(start).is_ok() && start == pending {
+            self.leader_log_start = UNKNOWN_START;
         }
     }
 
@@ -100,6 +107,18 @@ impl<S: Storage> Replica<S> {
             && self.log.last_record_epoch().is_some_and(|last| last < epoch)
     }
 
+    /// Whether this follower must restart at its leader's log start offset. A mirror's log that was restarted at a later
+    /// offset has no epoch from which a cut could be recognized, and would lack the records that were copied after it.
+    pub(super) fn has_missed_cut(&self, leader_start: Offset) -> bool {
+        let start = self.log.log_start_offset();
+        let is_restarted = start == self.log.end_offset() && self.log.last_record_epoch().is_none();
+
+        self.log.first_own_epoch() > LeaderEpoch::ZERO
+            && !self.log.is_tiered()
+            && is_restarted
+            && leader_start < start
+    }
+
     /// Discards the records from `offset` on, whatever the role. Every replica does this before it takes its role in the
     /// cut's leader epoch. Call [`Self::begin_truncation`] first.
     ///
@@ -107,7 +126,7 @@ impl<S: Storage> Replica<S> {
     /// The log has failed.
     pub fn cut(&mut self, offset: Offset) -> Result<TruncationOutcome, LogError> {
         self.truncation_pending = false;
-        self.pending_log_start = Offset::ZERO;
+        self.leader_log_start = UNKNOWN_START;
         let outcome = self.apply_truncation(|log| log.truncate_to(offset).map(drop))?;
 
         if let Role::Leader(leader) = &mut self.role {

@@ -121,7 +121,10 @@ pub(super) async fn reverse(session: Session<'_>, args: &ReverseArgs) -> Result<
 
     let question =
         format!("Make {} read-only mirrors, and discard these records?", abbreviate_list(&topics));
-    if args.save.confirm(session, &plan.plan_cuts(admin, &source).await?, &question)? {
+    let preview = plan.plan_cuts(admin, &source, &settings).await?;
+    ReversePlan::check_older_records(&preview, &settings)?;
+
+    if args.save.confirm(session, &preview, &question)? {
         let cuts = plan.freeze(admin, &source, settings).await?;
         args.save.execute(session, &args.name, &cuts).await?;
     }
