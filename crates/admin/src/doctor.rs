@@ -12,6 +12,7 @@ mod directories;
 mod endpoint;
 mod leaders;
 mod machine;
+mod mirrors;
 mod node;
 mod permissions;
 mod read_only_topics;

@@ -97,7 +97,7 @@ pub(crate) struct NodeComponents {
     /// Set on a broker that has tiered storage enabled.
     pub(crate) tiering: Option<TieredStorage>,
     pub(crate) schemas: SchemaRegistry,
-    pub(crate) mirroring: Mirroring,
+    pub(crate) mirroring: Arc<Mirroring>,
     /// The group, transaction and share coordinators.
     pub(crate) coordinators: Arc<Coordinators>,
     /// Buffers for small fetch reads.

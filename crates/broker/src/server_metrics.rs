@@ -1,9 +1,11 @@
-//! Exposes this crate's quota and fetch session metrics to telemetry.
+//! Exposes the metrics of quotas, fetch sessions and mirrors to telemetry.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_mirroring::Mirroring;
 use ottla_node_context::NodeContext;
-use ottla_telemetry::{FetchSessionStats, QuotaUsage, ServerMetrics};
+use ottla_telemetry::{FetchSessionStats, MirrorStatus, QuotaUsage, ServerMetrics};
 
 use crate::fetch_session::FetchSessionCache;
 use crate::quotas::Quotas;
@@ -12,6 +14,7 @@ pub(crate) struct ServerMetricsSource {
     pub(crate) node: Arc<NodeContext>,
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) sessions: Arc<FetchSessionCache>,
+    pub(crate) mirroring: Arc<Mirroring>,
 }
 
 impl ServerMetrics for ServerMetricsSource {
@@ -25,5 +28,9 @@ impl ServerMetrics for ServerMetricsSource {
 
     fn fetch_sessions(&self) -> FetchSessionStats {
         self.sessions.stats()
+    }
+
+    fn mirrors(&self) -> BTreeMap<String, MirrorStatus> {
+        self.mirroring.status()
     }
 }

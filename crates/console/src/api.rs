@@ -16,6 +16,7 @@ use axum::body::{Body, Bytes, HttpBody as _};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use ottla_admin::mirror::fetch_reports;
 use ottla_admin::{Exit, Failure};
 use ottla_client::ClientError;
 use ottla_config::ConsoleMode;
@@ -140,6 +141,7 @@ async fn dispatch(console: &Console, session: &Caller<'_>, name: &str, body: Bod
         "job" => Ok(commands::describe_job(session)),
         "cluster" => cluster::describe(session).await,
         "disks" => cluster::disks(session).await,
+        "mirrors" => Ok(json!(Box::pin(fetch_reports(&session.admin())).await?)),
         "reassignments" => cluster::reassignments(session).await,
         "topics" => topics::list(session, read_json(body, limit).await?).await,
         "topic" => topics::describe(session, read_json(body, limit).await?).await,

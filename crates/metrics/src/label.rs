@@ -86,6 +86,12 @@ labels! {
     pub struct Listener { listener: "listener", processor: "networkProcessor" }
     /// A listener.
     pub struct ListenerName { listener: "listener" }
+    /// A mirror.
+    pub struct Mirror { mirror: "mirror" }
+    /// A mirror and one of its partitions.
+    pub struct MirrorPartition { mirror: "mirror", topic: "topic", partition: "partition" }
+    /// A mirror and a state of its partitions.
+    pub struct MirrorState { mirror: "mirror", state: "state" }
     /// A partition.
     pub struct Partition { topic: "topic", partition: "partition" }
     /// A request to the schema registry.

@@ -209,15 +209,17 @@ impl Registry {
         self.insert_or_replace(definition, labels, Instrument::State(Arc::new(compute)));
     }
 
-    /// Registers gauges for a changing set of objects, such as partitions. Whenever metrics are read, `read` is called
-    /// and returns each object's labels and its value for each definition. `read` must not modify the registry.
+    /// Registers gauges or counters for a changing set of objects, such as partitions. Whenever metrics are read, `read`
+    /// is called and returns each object's labels and its value for each definition. `read` must not modify the registry.
     pub fn register_gauge_table(
         &self,
         definitions: &[&'static Definition],
         read: impl Fn() -> Columns + Send + Sync + 'static,
     ) {
         for definition in definitions {
-            assert_eq!(definition.shape, MetricType::Gauge, "{} is not a gauge", definition.name);
+            let has_valid_shape =
+                matches!(definition.shape, MetricType::Gauge | MetricType::Counter);
+            assert!(has_valid_shape, "{} is not a gauge or a counter", definition.name);
         }
         self.shared.lists.write().push(Arc::new(SeriesList {
             definitions: definitions.to_vec(),
@@ -244,8 +246,8 @@ impl Registry {
         self.selected_families(now, |_| true)
     }
 
-    /// Like [`families`](Self::families), but may skip those that are not selected. Only gauges are skipped, because
-    /// the rates and windows of other types advance when they are read.
+    /// Like [`families`](Self::families), but may skip those that are not selected. Only gauges and tables are
+    /// skipped, because the rates and windows of other types advance when they are read.
     pub(crate) fn selected_families(
         &self,
         now: Duration,
@@ -265,7 +267,7 @@ impl Registry {
             snapshot.add(name, read::read_family(definition, series, self.summed_tag, now));
         }
         let lists = self.shared.lists.read().clone();
-        for list in lists.iter().filter(|list| list.definitions.iter().any(|it| is_read(it))) {
+        for list in lists.iter().filter(|list| list.definitions.iter().any(|it| is_selected(it))) {
             snapshot.add_columns(&list.definitions, (list.columns)());
         }
         snapshot.into_families()

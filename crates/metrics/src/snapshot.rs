@@ -13,7 +13,7 @@ use std::{
 };
 
 use crate::{
-    definition::Definition,
+    definition::{Definition, MetricType},
     instrument::{Distribution, Rates},
     text,
 };
@@ -271,7 +271,10 @@ impl Iterator for Family {
             Self::Series(series) => series.next(),
             Self::Column(column) => {
                 let (at, value) = column.advance()?;
-                let reading = Reading::Gauge(value);
+                let reading = match column.definition.shape {
+                    MetricType::Counter => Reading::Counter(value),
+                    _ => Reading::Gauge(value),
+                };
                 let labels = LabelStorage::Row(column.columns.labels.clone(), at);
                 Some(Series { definition: column.definition, labels, reading, rates: None })
             }

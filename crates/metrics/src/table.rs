@@ -14,6 +14,19 @@ pub struct Area {
     pub metrics: &'static [&'static Definition],
 }
 
+/// Declares a static for each row, and `AREA`, for an area that has its own file.
+macro_rules! area {
+    ($title:literal { $($name:ident = $definition:expr, $doc:literal;)* }) => {
+        $(#[doc = $doc] pub static $name: Definition = $definition.doc($doc);)*
+
+        pub(super) const AREA: Area = Area { title: $title, metrics: &[$(&$name,)*] };
+    };
+}
+
+mod mirrors;
+
+pub use mirrors::*;
+
 /// Declares a static for each row, and the list of all areas.
 macro_rules! areas {
     ($($title:literal { $($name:ident = $definition:expr, $doc:literal;)* })*) => {
@@ -22,6 +35,7 @@ macro_rules! areas {
         /// All metrics by area.
         pub const ALL: &[Area] = &[
             $(Area { title: $title, metrics: &[$(&$name,)*] },)*
+            mirrors::AREA,
         ];
     };
 }

@@ -28,6 +28,7 @@ pub fn register(telemetry: &Arc<Telemetry>) {
     crate::client_gauges::register(telemetry);
     crate::quotas::register(telemetry);
     crate::transactions::register(telemetry);
+    crate::mirrors::register(telemetry);
 }
 
 #[expect(clippy::cast_precision_loss, reason = "metrics are floating-point numbers")]

@@ -30,6 +30,7 @@ mod http;
 mod lag;
 mod lag_history;
 mod memory;
+mod mirrors;
 mod otlp_push;
 mod overview;
 mod partition_table;
@@ -52,6 +53,7 @@ pub use gauges::register;
 pub use http::{BoundHttpPort, ConsoleMount, HttpError, HttpServer};
 pub use lag_history::sample_lag;
 pub use otlp_push::start as push;
+pub use ottla_mirror::MirrorStatus;
 pub use requests::{ExpiredOperation, RequestSender, RequestStats};
 pub use traces::{RequestSpan, RequestTracer, TracedRequest};
 pub use traffic::sample_traffic;
@@ -83,7 +85,7 @@ pub struct Telemetry {
     snapshot_samples: disk_sampler::DiskSampler<std::fs::Metadata>,
 }
 
-/// Metrics that this crate cannot read directly, because the crate that maintains them depends on this one.
+/// Metrics that this crate cannot read directly, because it does not depend on the crate that maintains them.
 pub trait ServerMetrics: Send + Sync {
     /// Recent usage of client quotas.
     fn quota_usage(&self) -> Vec<QuotaUsage>;
@@ -91,6 +93,8 @@ pub trait ServerMetrics: Send + Sync {
     fn exempt_request_time(&self) -> f64;
     /// Fetch session metrics.
     fn fetch_sessions(&self) -> FetchSessionStats;
+    /// This broker's part in each mirror, by name. The partitions of a topic are adjacent.
+    fn mirrors(&self) -> BTreeMap<String, MirrorStatus>;
 }
 
 /// Fetch session metrics.

@@ -25,6 +25,8 @@ pub(crate) type PartitionMetric<T> = (&'static Definition, PerTopic, fn(&T) -> f
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum PerTopic {
     Sum,
+    /// The sum, if every partition reports a value.
+    SumOfAll,
     Max,
     /// No aggregate is meaningful.
     Omitted,
@@ -59,12 +61,13 @@ impl<T> PartitionTable<T> {
 }
 
 impl PerTopic {
-    /// Aggregates the values that are not NaN; NaN if there are none.
+    /// Aggregates the values, of which those that are not reported are NaN. Returns NaN if there is no aggregate.
     fn of(self, values: impl Iterator<Item = f64>) -> f64 {
-        let reported = values.filter(|value| !value.is_nan());
+        let is_reported = |value: &f64| !value.is_nan();
         let aggregate = match self {
-            Self::Sum => reported.reduce(|sum, value| sum + value),
-            Self::Max => reported.reduce(f64::max),
+            Self::Sum => values.filter(is_reported).reduce(|sum, value| sum + value),
+            Self::SumOfAll => values.reduce(|sum, value| sum + value),
+            Self::Max => values.filter(is_reported).reduce(f64::max),
             Self::Omitted => None,
         };
         aggregate.unwrap_or(f64::NAN)

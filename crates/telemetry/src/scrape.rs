@@ -12,6 +12,7 @@ use ottla_metrics::{Registry, table as names};
 
 use crate::lag::GroupOffset;
 use crate::memory::MemoryReleaser;
+use crate::mirrors::MirrorOverview;
 use crate::overview::{PartitionOverview, PartitionSnapshot};
 use crate::{QuotaUsage, Telemetry};
 
@@ -27,6 +28,7 @@ pub(crate) struct Scrape {
     pub(crate) groups: OnceLock<GroupMetrics>,
     pub(crate) offsets: OnceLock<Vec<GroupOffset>>,
     pub(crate) quotas: OnceLock<Vec<QuotaUsage>>,
+    pub(crate) mirrors: OnceLock<MirrorOverview>,
     memory: Arc<MemoryReleaser>,
 }
 
@@ -57,6 +59,7 @@ impl Scrape {
             groups: OnceLock::new(),
             offsets: OnceLock::new(),
             quotas: OnceLock::new(),
+            mirrors: OnceLock::new(),
             memory: telemetry.memory.clone(),
         });
 

@@ -6,7 +6,7 @@ use ottla_transcoder::RegistryClient;
 
 use super::node::LocalNode;
 use super::{
-    Report, Verdict, bootstrap, describe_port_owner, leaders, machine, permissions,
+    Report, Verdict, bootstrap, describe_port_owner, leaders, machine, mirrors, permissions,
     read_only_topics, schema_registry,
 };
 use crate::diagnosis::{
@@ -73,6 +73,8 @@ pub(super) async fn check(
     }
 
     Box::pin(read_only_topics::check(admin, &observed.metadata, report)).await;
+
+    Box::pin(mirrors::check(admin, report)).await;
 
     let nodes = Vec::from_iter(serving.iter().map(|it| &it.node));
     Box::pin(schema_registry::check(admin, &nodes, &observed.metadata, registry, report)).await;

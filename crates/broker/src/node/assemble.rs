@@ -107,7 +107,9 @@ pub(super) fn assemble(
         Some(store) => Some(start_tiering(store, &replicas, &forwarder, quorum.clone())?),
         None => None,
     };
-    let telemetry = build_telemetry(&config, &replicas, &coordinators, &quorum, &quotas, &sessions);
+    let mirroring = Arc::new(Mirroring::start(&replicas, lookup.clone()));
+    let telemetry =
+        build_telemetry(&config, &replicas, &coordinators, &quorum, &quotas, &sessions, &mirroring);
 
     let components = NodeComponents {
         controllers,
@@ -120,7 +122,7 @@ pub(super) fn assemble(
         listeners_changed: tokio::sync::Notify::new(),
         topic_creation: Arc::new(AutoTopicCreator::new(node.clone(), forwarder.clone())),
         schemas: SchemaRegistry::new(node.clone(), forwarder.clone()),
-        mirroring: Mirroring::start(&replicas, lookup.clone()),
+        mirroring,
         forwarder,
         disk_reads: replicas.directories.new_page_cache_loader(),
         replicas,
@@ -161,6 +163,7 @@ fn build_telemetry(
     quorum: &QuorumHandle,
     quotas: &Arc<Quotas>,
     sessions: &Arc<FetchSessionCache>,
+    mirroring: &Arc<Mirroring>,
 ) -> Telemetry {
     let node = &replicas.node;
     let requests = RequestStats::new(&node.metrics, Arc::default(), request_memory(config));
@@ -168,6 +171,7 @@ fn build_telemetry(
         node: node.clone(),
         quotas: quotas.clone(),
         sessions: sessions.clone(),
+        mirroring: mirroring.clone(),
     };
 
     Telemetry::new(

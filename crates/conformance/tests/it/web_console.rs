@@ -60,6 +60,11 @@ fn developer_browses_and_checks_schemas() -> Result<()> {
 }
 
 #[test]
+fn operator_watches_a_mirror_until_its_failover() -> Result<()> {
+    run_test_file("mirrors", &[])
+}
+
+#[test]
 fn hostile_large_and_encoded_records_are_shown() -> Result<()> {
     run_test_file("records", &[])
 }

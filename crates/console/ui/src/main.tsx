@@ -12,6 +12,7 @@ import { Acls } from "./views/Acls";
 import { Clients } from "./views/Clients";
 import { GroupPage } from "./views/Group";
 import { Groups } from "./views/Groups";
+import { Mirrors } from "./views/Mirrors";
 import { BrokerPage, Overview } from "./views/Overview";
 import { Quotas } from "./views/Quotas";
 import { Reassignments } from "./views/Reassignments";
@@ -36,6 +37,7 @@ const VIEWS = new Map<string, [view: () => JSX.Element, entry: string]>([
   ["transactions", [Transactions, "transactions"]],
   ["clients", [Clients, "clients"]],
   ["reassignments", [Reassignments, "reassignments"]],
+  ["mirrors", [Mirrors, "mirrors"]],
   ["acls", [Acls, "acls"]],
   ["users", [Users, "users"]],
   ["quotas", [Quotas, "quotas"]],
@@ -50,6 +52,7 @@ const NAVIGATION: [string, string, string][] = [
   ["transactions", "Transactions", "M5 2H2.5v12H5m6-12h2.5v12H11M5.5 8l2 2 3-4"],
   ["clients", "Clients", "M2 3h12v8H2zm3 11h6"],
   ["reassignments", "Reassignments", "M2 5h11l-3-3m4 9H3l3 3"],
+  ["mirrors", "Mirrors", "M8 2v12M2 5l3.5 3L2 11zm12 0-3.5 3 3.5 3z"],
   ["acls", "ACLs", "M8 2 3 4v4c0 3 2 5 5 6 3-1 5-3 5-6V4z"],
   ["users", "Users", "M8 8a3 3 0 1 0 0-6 3 3 0 0 0 0 6m-5 6c0-5 10-5 10 0"],
   ["quotas", "Quotas", "M3 13a6 6 0 1 1 10 0M8 10l3-4"],

@@ -227,7 +227,8 @@ fn every_metric_in_the_table_is_exported() {
     let areas = ottla_metrics::table::ALL.iter();
     let names = areas.flat_map(|area| area.metrics).map(|metric| metric.prometheus_name());
     // A single node has no leader to fetch from, and without TLS it has no certificate. The share group tests cover the
-    // share group metrics, and those of tiered storage the sizes in percent. Validation metrics need a validated topic.
+    // share group metrics, and those of tiered storage the sizes in percent. Validation metrics need a validated topic,
+    // and `mirror::monitoring` covers those of mirrors.
     let absent = [
         "kafka_server_fetcher",
         "ottla_certificate",
@@ -238,6 +239,7 @@ fn every_metric_in_the_table_is_exported() {
         "kafka_server_share_coordinator_metrics_last_pruned",
         "ottla_share_group_lag",
         "ottla_schema_validation",
+        "ottla_mirror",
         "kafka_log_remote_remotelogmanager_retentionsize",
         "kafka_log_remote_remotelogmanager_localretentionsize",
     ];

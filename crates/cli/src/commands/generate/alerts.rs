@@ -37,6 +37,7 @@ pub(super) static ALL: &[AlertGroup] = &[
     AlertGroup { name: "ottla-disks", alerts: DISKS },
     AlertGroup { name: "ottla-tiered-storage", alerts: TIERED_STORAGE },
     AlertGroup { name: "ottla-schema-registry", alerts: SCHEMA_REGISTRY },
+    AlertGroup { name: "ottla-mirrors", alerts: MIRRORS },
     AlertGroup { name: "ottla-clients", alerts: CLIENTS },
 ];
 
@@ -292,6 +293,54 @@ static SCHEMA_REGISTRY: &[Alert] = &[
         summary: "{{ $labels.instance }} cannot validate the schemas of records for {{ $labels.topic }}",
         description: "A broker cannot validate produced batches in time, because validation is overloaded or _schemas \
              is unavailable. Producers retry and may time out; a topic that only counts accepts the batches unchecked.",
+    },
+];
+
+static MIRRORS: &[Alert] = &[
+    Alert {
+        name: "OttlaMirrorStopped",
+        severity: Severity::Critical,
+        pending_for: "1m",
+        expression: promql("sum by (job, mirror) (%{state='stopped'}) > 0", &[&MIRROR_PARTITIONS]),
+        summary: "Mirror {{ $labels.mirror }} has stopped {{ $value }} partitions",
+        description: "A mirror no longer copies some partitions, because the source has lost records, deleted the topic \
+             or compacted it too far. The mirror may hold the only copy of those records.",
+    },
+    Alert {
+        name: "OttlaMirrorBehind",
+        severity: Severity::Warning,
+        pending_for: "5m",
+        expression: promql(
+            "max by (job, mirror) (%) > 300 or max by (job, mirror) (%) > 0.5",
+            &[&MIRROR_LAG_SECONDS, &MIRROR_STALE_RATIO],
+        ),
+        summary: "Mirror {{ $labels.mirror }} is behind its source",
+        description: "A mirror is over five minutes behind, or behind for half of a compacted topic's \
+             delete.retention.ms. A failover would lose the newer records.",
+    },
+    Alert {
+        name: "OttlaMirrorSyncFails",
+        severity: Severity::Warning,
+        pending_for: "5m",
+        expression: promql(
+            "max by (job, mirror) (%) > 0 or max by (job, mirror) (%) > 300",
+            &[&MIRROR_SYNC_FAILING, &MIRROR_OFFSETS_AGE],
+        ),
+        summary: "Mirror {{ $labels.mirror }} does not sync its topics or group offsets",
+        description: "A mirror cannot copy new topics, configs, ACLs or group offsets. After a failover, consumers \
+             would repeat more work.",
+    },
+    Alert {
+        name: "OttlaMirrorMissesRecords",
+        severity: Severity::Critical,
+        pending_for: "0m",
+        expression: promql(
+            "sum by (job, mirror) (delta(%[1h])) > 0 or sum by (job, mirror) (%) > 0",
+            &[&MIRROR_LOST_OFFSETS, &MIRROR_LATE_OFFSETS],
+        ),
+        summary: "Mirror {{ $labels.mirror }} lacks records of its source",
+        description: "The source has deleted records before they were copied, or it has records that were written or \
+             left behind when a topic was promoted.",
     },
 ];
 

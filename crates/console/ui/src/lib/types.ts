@@ -355,3 +355,29 @@ export interface Acl {
   resource: string;
   host: string;
 }
+
+export interface MirrorPartition {
+  topic: string;
+  partition: number;
+  state: "copying" | "verifying" | "waiting" | "paused" | "stopped" | "promoted" | "unknown";
+  high_watermark: Int;
+  source_end: Int | null;
+  lag_ms: number;
+  lost_offsets: Int;
+}
+
+export interface MirrorTopic {
+  topic: string;
+  is_promoted: boolean;
+  partitions: MirrorPartition[];
+}
+
+export interface Mirror {
+  name: string;
+  source: string;
+  state: "active" | "paused" | "promoted";
+  topics: MirrorTopic[];
+  sync: { offsets_age_ms: number | null; groups: Record<string, { state: "synced" | "moved" | "failed" }> } | null;
+  problems: string[];
+  warnings: string[];
+}
