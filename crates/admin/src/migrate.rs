@@ -8,6 +8,7 @@ mod fixtures;
 mod hook;
 mod inspector;
 mod inventory;
+mod mirrors;
 mod obstacles;
 mod plan;
 mod rehearse;

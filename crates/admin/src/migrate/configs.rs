@@ -1,6 +1,7 @@
 //! Finds the configs that one side of a migration has and the other lacks.
 
-use ottla_config::{Input, NoLookup, Notice, load, table, validate_topic_config};
+use ottla_config::{Input, MirrorConfig, NoLookup, Notice, load, table, validate_topic_config};
+use ottla_metadata::mirror;
 
 use super::inventory::{Configs, Inventory, TopicReport};
 use super::obstacles::{Kind, Obstacles, Severity};
@@ -216,6 +217,7 @@ pub(super) fn check_ottla_node(id: u32, configs: &Configs, found: &mut Obstacles
         let is_off = value.as_deref().is_some_and(|it| ["", "false", "none"].contains(&it.trim()));
         match base {
             _ if is_off || !base.starts_with("ottla.") || base == "ottla.version" => {}
+            _ if MirrorConfig::split_key(key).is_some() => {}
             "ottla.tier.url" => found.add_for_node(BUILT_IN_STORE, format!("{key} is set"), id),
             "ottla.ssl.crl.location" | "ottla.ssl.crl.fetch.enable" => {
                 found.add_for_node(REVOCATION, format!("{key} is set"), id);
@@ -234,6 +236,8 @@ pub(super) fn check_ottla_topic(topic: &TopicReport, found: &mut Obstacles) {
             "ottla.tier.source" => {
                 (RESTORED_TOPIC, "Kafka cannot serve restored or read-only topics".to_owned())
             }
+            // The controller removes them together with their feature.
+            _ if key.starts_with(mirror::PREFIX) => continue,
             _ if schemas::is_reported(topic, key) => continue,
             _ => (TOPIC_NOT_IN_KAFKA, format!("Kafka ignores the topic config {key}")),
         };

@@ -15,6 +15,7 @@ use ottla_protocol::{DescribeLogDirsRequest, MetadataRequest};
 use ottla_types::ErrorCode;
 
 use super::inventory::{Configs, InspectedNode, Inventory, NodeReport, Software, TopicReport};
+use super::mirrors;
 use crate::cluster::nodes::{ClusterNode, list_nodes, ottla_release};
 use crate::diagnosis::LEADERLESS_ADVICE;
 use crate::tier::restored_topics;
@@ -55,7 +56,7 @@ impl<'a> ClusterInspector<'a> {
                 "the cluster does not run in KRaft mode, or hides its quorum",
             )
             .with_hint(
-                "Migrate from ZooKeeper to KRaft with Kafka 3.9 first, or use MirrorMaker 2.",
+                "Migrate from ZooKeeper to KRaft with Kafka 3.9 first, or copy it with `ottla mirror`.",
             ),
             other @ ClientError::TimedOut { .. } => {
                 Failure::from(other).with_hint(LEADERLESS_ADVICE)
@@ -119,6 +120,7 @@ impl<'a> ClusterInspector<'a> {
 
     pub(super) async fn query_all(&self, nodes: &[ClusterNode]) -> Result<Inventory, Failure> {
         let mut inventory = self.query_nodes(nodes).await;
+        inventory.mirror_refusal = mirrors::query_refusal(self, &inventory).await;
 
         // Kafka hides the `ottla.*` configs of a topic.
         let brokers = inventory.nodes.iter().filter(|it| it.node.is_broker && it.report.is_ok());
@@ -193,14 +195,25 @@ impl<'a> ClusterInspector<'a> {
     /// DescribeLogDirs omits `metadata.log.dir`, and controllers do not serve it. Returns `None` if the node does not
     /// respond, or is older than 0.1.3.
     async fn query_metadata_space(&self, node: &ClusterNode) -> Option<u64> {
+        self.query_status(node, "ottla.status.metadata.space").await.ok()??.parse().ok()
+    }
+
+    /// A short status pseudo-config. `None` if the node's release does not have it.
+    pub(super) async fn query_status(
+        &self,
+        node: &ClusterNode,
+        key: &str,
+    ) -> Result<Option<String>, String> {
         let mut resource = config_resource(ResourceType::Broker, &node.id.to_string());
-        resource.configuration_keys = Some(vec!["ottla.status.metadata.space".into()]);
+        resource.configuration_keys = Some(vec![key.into()]);
         let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
 
-        let response = self.connect(node).await.ok()?.send(&request).await.ok()?;
+        let connection = self.connect(node).await?;
+        let response = connection.send(&request).await.map_err(|error| error.to_string())?;
+        response.results.iter().try_for_each(check_result)?;
 
         let mut entries = response.results.iter().flat_map(|result| &result.configs);
-        entries.find_map(|entry| entry.value.as_deref()?.parse().ok())
+        Ok(entries.find_map(|entry| entry.value.as_deref().map(str::to_owned)))
     }
 }
 

@@ -6,6 +6,7 @@ use std::fmt;
 use ottla_types::NodeId;
 use serde::{Deserialize, Serialize};
 
+use super::mirrors::Refusal;
 use crate::cluster::nodes::ClusterNode;
 
 /// What a node runs.
@@ -84,6 +85,8 @@ pub(super) struct Inventory {
     pub(super) restored_topics: Option<Result<Vec<String>, String>>,
     /// The partitions with a replica that is being both added and removed.
     pub(super) redirected_moves: Vec<String>,
+    /// Why `ottla.mirror.version` cannot be lowered.
+    pub(super) mirror_refusal: Option<Refusal>,
 }
 
 impl Inventory {

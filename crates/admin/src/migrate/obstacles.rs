@@ -2,11 +2,12 @@
 
 use ottla_cli_support::pluralize;
 use ottla_metadata::features::{self, Feature, METADATA_VERSION, MetadataVersion};
+use ottla_metadata::mirror;
 use ottla_types::NodeId;
 use serde::Serialize;
 
 use super::inventory::{FeatureRanges, Inventory, Software};
-use super::{configs, schemas};
+use super::{configs, mirrors, schemas};
 use crate::cluster::format_level;
 use crate::text::{abbreviate_list, format_bytes};
 
@@ -201,7 +202,7 @@ pub(super) fn to_kafka(inventory: &Inventory, kafka: Option<&FeatureRanges>) -> 
         Some(kafka) => {
             for (feature, level) in inventory.finalized() {
                 let (min, max) = kafka.get(feature).copied().unwrap_or_default();
-                if !(min..=max).contains(&level) {
+                if !(min..=max).contains(&level) && feature != mirror::FEATURE {
                     let level = format_level(feature, level);
                     let max = format_level(feature, max);
                     let detail = format!("{feature} is {level}, but Kafka supports at most {max}");
@@ -221,6 +222,7 @@ pub(super) fn to_kafka(inventory: &Inventory, kafka: Option<&FeatureRanges>) -> 
     configs::check_restored_topics(inventory, &mut found);
     inventory.topics.iter().for_each(|topic| configs::check_ottla_topic(topic, &mut found));
     schemas::check_way_to_kafka(inventory, &mut found);
+    mirrors::check_way_to_kafka(inventory, &mut found);
     found.into_sorted()
 }
 

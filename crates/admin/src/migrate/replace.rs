@@ -16,9 +16,9 @@ use super::hook::Hook;
 use super::inspector::ClusterInspector;
 use super::inventory::{Inventory, Software};
 use super::obstacles::{Obstacle, Severity};
-use super::plan;
 use super::state::{PendingStep, State, StateOptions};
 use super::status::{self, Status};
+use super::{mirrors, plan};
 use crate::cluster::nodes::{ClusterNode, admin_for_brokers};
 use crate::cluster::restart::Waiter;
 use crate::cluster::safety::{check_partitions, check_quorum};
@@ -212,6 +212,9 @@ impl<'a> Migration<'a> {
                     Observation::FreeSpace
                 }
                 Step::Replace(node) => {
+                    if self.options.target == Software::Kafka {
+                        mirrors::remove_feature(&self.inspector, &inventory, self.waiter).await?;
+                    }
                     self.announce(&rollout, &node);
                     self.replace(&node).await?;
                     rollout.completed += 1;

@@ -54,6 +54,7 @@ pub(super) fn describe(
         (_, "clients") => telemetry.clients_status(),
         (_, "fetch.errors") => telemetry.fetch_errors_status(),
         (_, "listeners") => telemetry.listeners_status(&ctx.listener),
+        (_, "metadata.mirror.feature") => telemetry.quorum.status().replays_mirror_feature.into(),
         (_, "metadata.space") => telemetry.metadata_space_status(),
         (_, "mirrors") => mirroring.status_json(),
         (_, "problems") => telemetry.problems_status(),

@@ -28,6 +28,7 @@ use parking_lot::Mutex;
 mod bootstrap;
 mod copy;
 mod log;
+mod mirror_feature;
 mod observer_log;
 mod removed_topics;
 mod replace;
@@ -42,6 +43,7 @@ mod testing;
 use bootstrap::BootstrapImage;
 pub use copy::MetadataCopy;
 use log::{LogOpenOptions, MetadataLog};
+use mirror_feature::MirrorFeatureEnd;
 pub use observer_log::is_observer_log;
 pub(super) use replace::mark_superseded;
 pub use replace::{
@@ -158,6 +160,7 @@ pub struct MetadataDisk {
     /// The committed metadata.
     pub(crate) image: ClusterImage,
     bootstrap: BootstrapImage,
+    mirror_feature_end: MirrorFeatureEnd,
     snapshot: Option<SnapshotId>,
     oldest_snapshot: Option<SnapshotId>,
     trigger: SnapshotTrigger,
@@ -216,7 +219,8 @@ impl MetadataDisk {
         let log = open_log(&storage, root, &space, &options, snapshot_end)?;
 
         contents.log = replay(&mut log.shared.lock(), &mut state)?;
-        let LoadedSnapshot { image, bootstrap, control, last_timestamp } = state;
+        let LoadedSnapshot { image, bootstrap, mirror_feature_end, control, last_timestamp } =
+            state;
         // Check only after replay, because a later record may have downgraded a feature.
         bootstrap.check_features(&image)?;
         contents.snapshot = newest;
@@ -234,6 +238,7 @@ impl MetadataDisk {
             space,
             image,
             bootstrap,
+            mirror_feature_end,
             snapshot: newest,
             oldest_snapshot: None,
             trigger,
@@ -365,6 +370,7 @@ impl MetadataDisk {
         })?;
         let batch = parse_batch(committed.batch.clone(), committed.base)?;
         apply_batch(&mut self.image, &mut self.bootstrap, &batch)?;
+        self.mirror_feature_end.observe(&self.image);
         self.last_timestamp = batch.header().max_timestamp;
         let bytes = u64::try_from(committed.batch.len()).unwrap_or_default();
         self.trigger.record_applied_bytes(bytes);
@@ -424,6 +430,7 @@ impl MetadataDisk {
         self.image = replayed.image;
         self.last_timestamp = replayed.last_timestamp;
         self.bootstrap = replayed.bootstrap;
+        self.mirror_feature_end = replayed.mirror_feature_end;
         Ok(replayed.control)
     }
 
@@ -438,6 +445,7 @@ impl MetadataDisk {
         self.modify_log(now, |log| Ok(log.truncate_fully(id.end, now)?))?;
         self.image = loaded.image;
         self.bootstrap = loaded.bootstrap;
+        self.mirror_feature_end = loaded.mirror_feature_end;
         self.snapshot = Some(id);
         self.last_timestamp = loaded.last_timestamp;
         self.delete_snapshots_before_log()
@@ -505,7 +513,7 @@ fn open_wal(
 
 /// Applies the batches that the image does not contain yet; returns the log's end offset and last epoch.
 fn replay(log: &mut FsLog, state: &mut LoadedSnapshot) -> Result<LogEnds, MetadataDiskError> {
-    let LoadedSnapshot { image, bootstrap, control, last_timestamp } = state;
+    let LoadedSnapshot { image, bootstrap, mirror_feature_end, control, last_timestamp } = state;
     let end = log.end_offset();
     let mut from = image.end().max(log.log_start_offset());
     while from < end {
@@ -518,6 +526,7 @@ fn replay(log: &mut FsLog, state: &mut LoadedSnapshot) -> Result<LogEnds, Metada
             control.observe(&batch)?;
             if batch.header().base_offset >= image.end() {
                 apply_batch(image, bootstrap, &batch)?;
+                mirror_feature_end.observe(image);
             }
             *last_timestamp = batch.header().max_timestamp;
         }

@@ -62,6 +62,9 @@ pub struct QuorumStatus {
     pub snapshot: Option<SnapshotId>,
     /// Oldest retained snapshot.
     pub oldest_snapshot: Option<SnapshotId>,
+    /// Whether the newest snapshot, or the log after it, enables `ottla.mirror.version`. Kafka's controller cannot
+    /// start from such metadata.
+    pub replays_mirror_feature: bool,
 }
 
 /// A command for the quorum thread.

@@ -369,5 +369,6 @@ fn build_status(observer: &Observer, args: &ObserverArgs) -> QuorumStatus {
         last_timestamp: args.disk.last_timestamp(),
         snapshot: args.disk.newest_snapshot(),
         oldest_snapshot: args.disk.oldest_snapshot(),
+        replays_mirror_feature: args.disk.replays_mirror_feature(),
     }
 }

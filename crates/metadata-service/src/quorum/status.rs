@@ -26,5 +26,6 @@ pub(super) fn build_status(
         last_timestamp: disk.last_timestamp(),
         snapshot: disk.newest_snapshot(),
         oldest_snapshot: disk.oldest_snapshot(),
+        replays_mirror_feature: disk.replays_mirror_feature(),
     }
 }

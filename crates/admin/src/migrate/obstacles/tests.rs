@@ -2,6 +2,7 @@
 
 use super::super::fixtures::{cluster, configs, release};
 use super::super::inventory::{NodeReport, TopicReport};
+use super::super::mirrors::Refusal;
 use super::super::plan::steps;
 use super::*;
 
@@ -208,4 +209,43 @@ fn schemas_topic_and_validation_are_named_in_both_directions() {
         let found = to_kafka(&inventory(Software::Ottla), Some(&release("4.3")));
         assert_eq!(problems(&found), back, "{topics:?}");
     }
+}
+
+#[test]
+fn way_back_waits_for_mirrors_and_then_lowers_their_feature() {
+    let check = |definitions, link, mirror_refusal| {
+        let overrides = configs(link);
+        let topics =
+            vec![TopicReport { name: "t".to_owned(), overrides, ..TopicReport::default() }];
+        let mut inventory =
+            Inventory { topics, mirror_refusal, ..cluster("Xxx", Software::Ottla, definitions) };
+        report(&mut inventory).finalized.insert(mirror::FEATURE.to_owned(), 1);
+
+        // Not even a repair may start Kafka while the feature stays.
+        let mut found = to_kafka(&inventory, Some(&release("4.3")));
+        lower_for_repair(&mut found, &inventory, NodeId(1), Software::Kafka, true);
+        Vec::from_iter(found.iter().map(|it| format!("{:?}: {}", it.severity, it.summary())))
+    };
+    let rejected = || Some(Refusal::Rejected("too early".to_owned()));
+    let unchecked = Some(Refusal::Unchecked("node 2 is down".to_owned()));
+    let promoted = "ottla.mirror.promoted=old:id:1 ottla.mirror.own.epoch=1";
+
+    let definitions =
+        "ottla.mirror.old.source=a:1 ottla.mirror.old.topics=t ottla.mirror.o.source=b:1";
+    assert_eq!(
+        check(definitions, "ottla.mirror.source=old:AAAAAAAAAAAAAAAAAAAAAA:1", rejected()),
+        ["Blocker: Kafka cannot run mirror o", "Blocker: Kafka cannot run mirror old (t)"]
+    );
+    assert_eq!(check("", promoted, rejected()), ["Blocker: too early"]);
+    assert_eq!(
+        check("", promoted, unchecked),
+        ["Blocker: ottla.mirror.version cannot be lowered: node 2 is down"]
+    );
+    assert_eq!(
+        check("ottla.mirror.secrets.dir=/etc", promoted, None),
+        [
+            "Warning: Kafka ignores ottla.mirror.secrets.dir (node 1, node 2, node 3)",
+            "Warning: ottla.mirror.version will be lowered to 0 first"
+        ]
+    );
 }

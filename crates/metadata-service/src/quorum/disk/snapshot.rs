@@ -15,6 +15,7 @@ use ottla_record::{Batch, Batches, batch_len};
 use ottla_types::Timestamp;
 
 use super::bootstrap::BootstrapImage;
+use super::mirror_feature::MirrorFeatureEnd;
 use super::{MetadataDiskError, batch_records, io_error};
 
 /// Number of bytes read or written at a time. A larger batch is read in full.
@@ -28,6 +29,7 @@ pub(super) struct LoadedSnapshot {
     /// The committed metadata, which is empty for the `0-0` checkpoint.
     pub(super) image: ClusterImage,
     pub(super) bootstrap: BootstrapImage,
+    pub(super) mirror_feature_end: MirrorFeatureEnd,
     /// `kraft.version` and voters.
     pub(super) control: ControlState,
     /// Append time of the newest record in the snapshot.
@@ -40,6 +42,7 @@ impl LoadedSnapshot {
         Self {
             image: ClusterImage::new(),
             bootstrap: BootstrapImage::default(),
+            mirror_feature_end: MirrorFeatureEnd::default(),
             control: ControlState::default(),
             last_timestamp: Timestamp::NONE,
         }
@@ -102,7 +105,8 @@ fn load_in_chunks(
         true => (ClusterImage::new(), BootstrapImage::new(loader.finish())),
         false => (loader.finish(), BootstrapImage::default()),
     };
-    Ok(LoadedSnapshot { image, bootstrap, control, last_timestamp })
+    let mirror_feature_end = MirrorFeatureEnd::of(&image);
+    Ok(LoadedSnapshot { image, bootstrap, mirror_feature_end, control, last_timestamp })
 }
 
 /// Returns the append time of a snapshot's newest record. Reads only the snapshot's header.

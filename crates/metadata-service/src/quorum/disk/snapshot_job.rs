@@ -33,7 +33,11 @@ impl MetadataDisk {
     pub(in crate::quorum) fn is_snapshot_due(&self, now: MonoTime) -> bool {
         let is_due = match self.snapshot_retry_time {
             Some(time) => time <= now,
-            None => self.trigger.is_due(now) || self.bootstrap.is_applied(),
+            None => {
+                self.trigger.is_due(now)
+                    || self.bootstrap.is_applied()
+                    || self.replays_lowered_mirror_feature()
+            }
         };
         is_due && !self.image.in_transaction()
     }
