@@ -100,6 +100,7 @@ impl Downgrade for CreateTopicsRequest {}
 impl Downgrade for ottla_protocol::DescribeQuorumRequest {}
 impl Downgrade for EnvelopeRequest {}
 impl Downgrade for FetchSnapshotRequest {}
+impl Downgrade for ottla_protocol::IncrementalAlterConfigsRequest {}
 impl Downgrade for RemoveRaftVoterRequest {}
 impl Downgrade for UpdateRaftVoterRequest {}
 

@@ -7,12 +7,13 @@ use ottla_config::RegistryConfig;
 use ottla_registry::{
     ApiError, Operation, Outcome, Request, RequestKind, Resource, Settings, TOPIC, execute,
 };
+use ottla_types::MonoTime;
 use serde_json::json;
 
 use crate::Caller;
 use crate::context::Context;
 use crate::service::{is_managed, is_restoring};
-use crate::topic::{AppendError, Appended, Snapshot};
+use crate::topic::{AppendError, Appended, Snapshot, mirror_obstacle, owning_mirror};
 
 /// Below the timeouts of Confluent's clients, so that they get the reason.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -87,23 +88,29 @@ impl Api {
             Err(_) => Some(format!("timed out reading {TOPIC} to its end")),
         };
         let snapshot = topic.snapshot();
-        // The registry will create a missing topic itself.
         let image = self.context.node.image.load_full();
-        let is_managed = snapshot.topic.is_none() || is_managed(&image);
+        let mirror = owning_mirror(&image);
+        // The registry will create a missing topic itself.
+        let is_managed = mirror.is_none() && (snapshot.topic.is_none() || is_managed(&image));
         let is_restoring = is_restoring(&image);
 
         let describe = move || {
             let stats = snapshot.state.stats();
+            let mut obstacles = snapshot.state.takeover_obstacles();
+            obstacles.extend(mirror_obstacle(&image));
+
             json!({
                 "managed": is_managed,
                 "restoring": is_restoring,
+                "mirror": mirror,
+                "promoted": snapshot.is_unwritten_since_promotion(&image),
                 "current": problem.is_none(),
                 "offset": snapshot.end.0,
                 "subjects": stats.subjects,
                 "versions": stats.versions,
                 "unreadable_records": stats.unreadable_records,
                 "highest_ids": highest_ids(&snapshot.state),
-                "takeover_obstacles": snapshot.state.takeover_obstacles(),
+                "takeover_obstacles": obstacles,
                 "handback_warnings": snapshot.state.handback_warnings(),
                 "problem": problem,
             })
@@ -134,13 +141,8 @@ impl Api {
                 }
             }
 
-            if snapshot.topic.is_none() {
-                let created = topic.create(self.replication_factor).await;
-                created.map_err(|problem| ApiError::new(code::STORE_ERROR, problem))?;
+            if !self.prepare_topic(&snapshot, deadline).await? {
                 continue;
-            }
-            if !is_managed(&node.image.load()) {
-                return Err(read_only_error());
             }
 
             let records = std::mem::take(&mut outcome.records);
@@ -168,6 +170,56 @@ impl Api {
             code::TIMED_OUT,
             "timed out waiting for other writes; nothing was changed",
         ))
+    }
+
+    /// Returns whether a request's records may follow `snapshot`. Otherwise it has taken a step towards that, and the
+    /// request must be executed again. The caller holds the turn to write.
+    async fn prepare_topic(
+        &self,
+        snapshot: &Arc<Snapshot>,
+        deadline: MonoTime,
+    ) -> Result<bool, ApiError> {
+        let Context { node, topic, .. } = &*self.context;
+        let image = node.image.load_full();
+
+        if let Some(obstacle) = mirror_obstacle(&image) {
+            let message = format!("this registry is read-only: {obstacle}");
+            return Err(ApiError::new(code::NOT_PERMITTED_IN_MODE, message));
+        }
+        if snapshot.topic.is_none() {
+            let created = topic.create(self.replication_factor).await;
+            created.map_err(|problem| ApiError::new(code::STORE_ERROR, problem))?;
+            return Ok(false);
+        }
+
+        match (snapshot.promotion_record(&image), is_managed(&image)) {
+            (None, true) => return Ok(true),
+            (None, false) => return Err(read_only_error()),
+            (Some(record), true) => {
+                // If another broker has written first, the next attempt sees that.
+                topic.append(snapshot, vec![record], deadline).await?;
+            }
+            (Some(_), false) => self.take_over_promoted_topic(snapshot.clone()).await?,
+        }
+        Ok(false)
+    }
+
+    async fn take_over_promoted_topic(&self, snapshot: Arc<Snapshot>) -> Result<(), ApiError> {
+        let failed = |code, reason: String| {
+            let message = format!(
+                "this registry could not take over the promoted topic {TOPIC}; run `ottla schema take-over`: {reason}"
+            );
+            ApiError::new(code, message)
+        };
+
+        // The obstacles name subjects, which the caller may not be allowed to describe.
+        let is_blocked = move || !snapshot.state.takeover_obstacles().is_empty();
+        if self.context.readers.run(is_blocked).await.ok_or_else(internal_error)? {
+            let reason = "it has records that Ottla does not serve".to_owned();
+            return Err(failed(code::NOT_PERMITTED_IN_MODE, reason));
+        }
+
+        self.context.topic.take_over().await.map_err(|reason| failed(code::STORE_ERROR, reason))
     }
 
     /// Executes a request on a state that includes all acknowledged writes. During an outage, the last state serves

@@ -7,6 +7,7 @@ mod append;
 mod creation;
 mod load_timer;
 mod log_end;
+mod mirror;
 mod repair;
 mod replay;
 
@@ -22,6 +23,7 @@ use tokio::sync::watch;
 
 pub(crate) use append::{AppendError, Appended};
 pub(crate) use log_end::look_up_ends;
+pub(crate) use mirror::{mirror_obstacle, owning_mirror};
 pub(crate) use repair::repair;
 pub(crate) use replay::replay;
 
@@ -42,6 +44,8 @@ pub(crate) struct Snapshot {
     pub(crate) topic: Option<TopicId>,
     /// The offset after the prefix.
     pub(crate) end: Offset,
+    /// The leader epoch of the last record. Markers and empty batches do not count.
+    last_record_epoch: Option<LeaderEpoch>,
     /// False until the replay has reached the high watermark, and while it starts over.
     pub(crate) is_loaded: bool,
 }

@@ -124,6 +124,12 @@ fn report_status(status: &RegistryStatus, report: &mut Report) {
             format!("{url} is read-only, because the restore of {SCHEMAS_TOPIC} is unfinished");
         let advice = "Unless `ottla tier restore` is still running, repeat it.";
         report.add_with_advice(CHECK, Verdict::Failed, detail, advice);
+    } else if let Some(mirror) = &status.mirror {
+        let detail = format!("{url} is read-only until mirror {mirror} is promoted");
+        report.add(CHECK, Verdict::Ok, detail);
+    } else if status.promoted && status.takeover_obstacles.is_empty() {
+        let detail = format!("{url} takes over the promoted {SCHEMAS_TOPIC} at its first write");
+        report.add(CHECK, Verdict::Ok, detail);
     } else if let Some(mode) = status.restrictive_mode() {
         let detail = format!("{url} is in {mode} mode, so clients cannot register schemas");
         let advice = "Unless that is intended, or an import is running, run `ottla schema mode --set READWRITE`, or \

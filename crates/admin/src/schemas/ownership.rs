@@ -34,6 +34,12 @@ pub struct RegistryStatus {
     /// Whether `ottla tier restore` has yet to write records to the topic.
     #[serde(default)]
     pub restoring: bool,
+    /// The mirror that copies the topic, or is going to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mirror: Option<String>,
+    /// Whether the topic was promoted, and has not been written since. The first write takes it over.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub promoted: bool,
     /// The mode of the default context, or of all contexts if that restricts more; `None` unless the registry is managed and current.
     #[serde(skip_deserializing)]
     pub mode: Option<String>,

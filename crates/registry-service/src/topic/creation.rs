@@ -1,11 +1,14 @@
-//! Creates `_schemas` for the first write, so that a registry that is never used leaves no trace.
+//! Creates `_schemas` for the first write, so that a registry that is never used leaves no trace, or takes over a
+//! promoted one.
 
 use std::time::Duration;
 
 use ottla_codec::Str;
 use ottla_config::RegistryConfig;
-use ottla_protocol::CreateTopicsRequest;
+use ottla_metadata::ConfigKind;
 use ottla_protocol::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use ottla_protocol::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use ottla_protocol::{CreateTopicsRequest, IncrementalAlterConfigsRequest};
 use ottla_registry::TOPIC;
 use ottla_types::ErrorCode;
 
@@ -53,6 +56,32 @@ impl SchemasTopic {
             (code, message) => return Err(format!("failed to create {TOPIC}: {code}: {message}")),
         }
         Ok(())
+    }
+
+    /// Does what `ottla schema take-over` does. This broker's metadata shows it a moment later.
+    pub(crate) async fn take_over(&self) -> Result<(), String> {
+        let config = AlterableConfig {
+            name: Str::from_static(RegistryConfig::MANAGED),
+            value: Some(Str::from_static("true")),
+            ..Default::default()
+        };
+        let resource = AlterConfigsResource {
+            resource_type: ConfigKind::Topic.code(),
+            resource_name: Str::from_static(TOPIC),
+            configs: vec![config],
+        };
+        let request =
+            IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
+
+        let response = self.controller.send_with_timeout(&request, CONTROLLER_TIMEOUT).await;
+        let response =
+            response.map_err(|error| format!("failed to reach the controller: {error}"))?;
+        let result = response.responses.first().ok_or("the controller's response is empty")?;
+
+        match error_code(result.error_code) {
+            ErrorCode::None => Ok(()),
+            code => Err(format!("{code}: {}", result.error_message.as_deref().unwrap_or_default())),
+        }
     }
 
     /// Whether the active controller knows the topic. This broker's metadata may lag behind another broker's first write.

@@ -4,6 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_metadata::ClusterImage;
+use ottla_registry::Record;
+
+use super::Snapshot;
 use crate::context::Context;
 use crate::service::is_managed;
 
@@ -21,13 +25,13 @@ pub(crate) async fn repair(context: Arc<Context>) {
             changed = metadata.changed() => changed,
             changed = snapshots.changed() => changed,
         };
-        if !is_managed(&node.image.load()) || topic.snapshot().state.repairs().is_empty() {
+        if due_records(&topic.snapshot(), &node.image.load()).is_empty() {
             continue;
         }
 
         let turn = topic.write_turn.lock().await;
         let snapshot = topic.snapshot();
-        let records = snapshot.state.repairs();
+        let records = due_records(&snapshot, &node.image.load());
         if !snapshot.is_loaded || records.is_empty() {
             continue;
         }
@@ -40,5 +44,16 @@ pub(crate) async fn repair(context: Arc<Context>) {
             tokio::time::sleep(RETRY_BACKOFF).await;
             snapshots.mark_changed();
         }
+    }
+}
+
+fn due_records(snapshot: &Snapshot, image: &ClusterImage) -> Vec<Record> {
+    if !is_managed(image) {
+        return Vec::new();
+    }
+
+    match snapshot.promotion_record(image) {
+        Some(record) => vec![record],
+        None => snapshot.state.repairs(),
     }
 }

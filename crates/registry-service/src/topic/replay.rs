@@ -262,6 +262,10 @@ impl<'a> Replay<'a> {
             let records = records.collect::<Result<Vec<_>, _>>()?;
             self.topic.compare_with_pending(header.base_offset, &records);
 
+            if !records.is_empty() {
+                self.snapshot.last_record_epoch = header.leader_epoch;
+            }
+
             let start = self.snapshot.end;
             records.iter().filter(|it| it.offset >= start).for_each(|it| self.apply_record(it));
         }

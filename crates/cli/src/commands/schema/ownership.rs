@@ -101,6 +101,8 @@ impl Render for RegistryStatus {
         let state = match (self.managed, self.restoring) {
             (true, _) => "managed by Ottla",
             (false, true) => "read-only: `ottla tier restore` has not finished",
+            (false, false) if self.mirror.is_some() => "read-only until `ottla mirror promote`",
+            (false, false) if self.promoted => "promoted: the first write takes it over",
             (false, false) => "read-only: not taken over",
         };
         let progress = if self.current { "current" } else { "not current" };
