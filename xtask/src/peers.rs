@@ -82,6 +82,13 @@ const PEERS: &[Peer] = &[
         fetch: |workspace| fetch_kafka(workspace, &jars::KAFKA_4_4, Java::kafka_4_4),
     },
     Peer {
+        name: "kafka-zk",
+        description: "Apache Kafka 2.1.1 and 3.9.2, and ZooKeeper (Maven)",
+        required_programs: JAVA_PROGRAMS,
+        required_in_ci: false,
+        fetch: |workspace| jars::KAFKA_ZOOKEEPER.fetch(workspace),
+    },
+    Peer {
         name: "python",
         description: "confluent-kafka (librdkafka), kafka-python, aiokafka, jolokia (PyPI)",
         required_programs: &[("python3", "python3-venv"), ("sh", "dash")],

@@ -75,6 +75,8 @@ pub struct NodeOptions {
     pub format_arguments: Vec<String>,
     /// Environment variables.
     pub environment: Vec<(String, String)>,
+    /// The cluster id, if not [`CLUSTER_ID`].
+    pub cluster_id: Option<&'static str>,
     /// Names of extra listeners on free ports; `listener.security.protocol.map` defines their protocols.
     pub listeners: Vec<&'static str>,
 }
@@ -84,6 +86,12 @@ impl NodeOptions {
     pub fn kafka_4_4() -> Result<Self> {
         let format_arguments = ["--release-version", "4.4"].map(String::from).into();
         Ok(Self { kafka: Some(Java::kafka_4_4()?), format_arguments, ..Self::default() })
+    }
+
+    /// Makes these the options of a second cluster, such as a mirror's source.
+    #[must_use]
+    pub fn for_other_cluster(self) -> Self {
+        Self { cluster_id: Some("b3R0bGEtdGVzdC1vdGhlcg"), ..self }
     }
 
     /// Adds a property.
@@ -271,7 +279,8 @@ impl Node {
             }
             NodeKind::Kafka => self.java()?.command(&[], "kafka.tools.StorageTool"),
         };
-        command.args(["format", "--cluster-id", CLUSTER_ID, "--config"]);
+        let cluster_id = self.options.cluster_id.unwrap_or(CLUSTER_ID);
+        command.args(["format", "--cluster-id", cluster_id, "--config"]);
         command.arg(self.properties_file()).args(flags).args(&self.options.format_arguments);
 
         let output = run_with_timeout(&mut command, "", READY_TIMEOUT)?;

@@ -4,6 +4,7 @@
 
 mod feature_pairs;
 mod groups;
+mod mirroring;
 mod registry;
 mod replication;
 mod search;
@@ -32,7 +33,7 @@ pub(super) enum Harness {
 }
 
 /// The titles are the headings of docs/internals/testing/mutants.md.
-const AREAS: [(&str, &[StorageMutant]); 7] = [
+const AREAS: [(&str, &[StorageMutant]); 8] = [
     ("Between features", feature_pairs::MUTANTS),
     ("Log directories", &table::MUTANTS),
     ("Tiered storage", tiering::MUTANTS),
@@ -40,6 +41,7 @@ const AREAS: [(&str, &[StorageMutant]); 7] = [
     ("Protocols: transactions", transactions::MUTANTS),
     ("Protocols: groups", groups::MUTANTS),
     ("Schema registry", registry::MUTANTS),
+    ("Mirroring", mirroring::MUTANTS),
 ];
 
 /// The bugs whose name or area contains the text.
@@ -147,10 +149,11 @@ mod tests {
     #[test]
     fn every_detector_is_a_valid_plan_or_a_simulated_test() {
         let tests = crate::workspace::root().join("crates/server/tests/node");
-        let files = ["feature_pairs", "protocols"]
+        let files = ["feature_pairs", "mirror", "protocols"]
             .into_iter()
             .flat_map(|name| std::fs::read_dir(tests.join(name)).unwrap())
-            .map(|entry| entry.unwrap().path());
+            .map(|entry| entry.unwrap().path())
+            .filter(|path| path.is_file());
         let source = String::from_iter(files.map(|path| std::fs::read_to_string(path).unwrap()));
         let registry = tests.with_file_name("faults/combined/run/registry/scenarios.rs");
         let source = source + &std::fs::read_to_string(registry).unwrap();

@@ -30,6 +30,14 @@ pub(super) const KAFKA_4_4: JarSet = JarSet {
     versions: &[],
 };
 
+/// Brokers that run with ZooKeeper: the oldest source of a mirror, and the last such release.
+pub(super) const KAFKA_ZOOKEEPER: JarSet = JarSet {
+    name: "kafka-zk",
+    pom: "crates/conformance/java/kafka-zk/pom.xml",
+    lock: "crates/conformance/java/kafka-zk/jars.lock",
+    versions: &["2.1.1", "3.9.2"],
+};
+
 /// Only the client library, in the versions of the client matrix.
 pub(super) const CLIENTS: JarSet = JarSet {
     name: "kafka-clients",
@@ -87,8 +95,18 @@ pub(super) const REGISTRY_CLIENT: JarSet = JarSet {
 };
 
 /// Every jar set that has a lock file.
-pub(super) const ALL: [JarSet; 9] =
-    [KAFKA, KAFKA_4_4, CLIENTS, AIVEN, REGISTRY_CLIENT, DEBEZIUM, FLINK, SPARK, SPRING];
+pub(super) const ALL: [JarSet; 10] = [
+    KAFKA,
+    KAFKA_4_4,
+    KAFKA_ZOOKEEPER,
+    CLIENTS,
+    AIVEN,
+    REGISTRY_CLIENT,
+    DEBEZIUM,
+    FLINK,
+    SPARK,
+    SPRING,
+];
 
 const ATTEMPTS: u32 = 3;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(600);

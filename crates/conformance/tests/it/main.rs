@@ -38,6 +38,7 @@ mod log_dirs;
 mod mbeans;
 mod metric_values;
 mod metrics;
+mod mirroring;
 mod oauth_tokens;
 mod observers;
 mod pattern_oracle;

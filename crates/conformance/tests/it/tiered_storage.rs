@@ -112,21 +112,25 @@ pub(crate) fn exercise_store(
 }
 
 /// A tiered topic with one partition and tiny segments, and what a `read_committed` consumer must get from it.
-struct TieredTopic {
+pub(crate) struct TieredTopic {
     name: &'static str,
     committed: Vec<String>,
     rounds: usize,
 }
 
 impl TieredTopic {
-    fn create(driver: &mut Driver, name: &'static str, replicas: &[u32]) -> Result<Self> {
+    pub(crate) fn create(
+        driver: &mut Driver,
+        name: &'static str,
+        replicas: &[u32],
+    ) -> Result<Self> {
         let configs = json!({"remote.storage.enable": "true", "local.retention.bytes": "1", "internal.segment.bytes": "2048"});
         driver.call(&json!({"do": "createTopics", "topic": name, "assignment": {"0": replicas}, "configs": configs}))?;
         Ok(Self { name, committed: Vec::new(), rounds: 0 })
     }
 
     /// Writes committed and aborted transactions that span segments.
-    fn write(&mut self, driver: &mut Driver) -> Result<()> {
+    pub(crate) fn write(&mut self, driver: &mut Driver) -> Result<()> {
         self.rounds += 1;
         let transaction = |(at, end): (usize, &str)| {
             let values = (0..6).map(|index| {
@@ -155,7 +159,7 @@ impl TieredTopic {
     }
 
     /// Waits until the leader has all but its last records only in remote storage.
-    fn wait_until_tiered(&self, driver: &mut Driver) -> Result<()> {
+    pub(crate) fn wait_until_tiered(&self, driver: &mut Driver) -> Result<()> {
         // The timeout applies to each step, because a long outage leaves thousands of segments.
         let mut reached = -1;
         loop {
@@ -172,7 +176,7 @@ impl TieredTopic {
     }
 
     /// Reads all committed records; fails instead of resetting the consumer's offset.
-    fn check(&self, driver: &mut Driver) -> Result<Vec<Value>> {
+    pub(crate) fn check(&self, driver: &mut Driver) -> Result<Vec<Value>> {
         let config = json!({"isolation.level": "read_committed", "auto.offset.reset": "none"});
         let count = self.committed.len();
         let request = json!({"do": "consume", "topic": self.name, "from": 0, "count": count, "config": config, "timeout_ms": 60_000});

@@ -4,6 +4,8 @@
 //! that differ between runs (ids, times, free space) are replaced with placeholders. Only the ports differ from the
 //! documents.
 
+mod mirroring;
+
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -447,6 +449,9 @@ impl Terminal {
         let output =
             self.to_documented_ports(&format!("{}{}", result.stdout, stderr.collect::<String>()));
         let mut lines = mask_disk_warning(output.lines().map(mask_variable_values));
+        if command.starts_with("ottla mirror") {
+            lines = lines.iter().map(|line| mirroring::mask_seconds(line)).collect();
+        }
         if command.contains("consume") && !command.contains("consumer-groups") {
             // The order of partitions is undefined.
             lines.sort();

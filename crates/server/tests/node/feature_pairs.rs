@@ -1,7 +1,7 @@
 //! Features that each work alone, but where one broke an assumption of the other.
 
 mod imports;
-mod isolation;
+pub(crate) mod isolation;
 mod journal;
 mod lost_snapshots;
 mod offline_moves;
@@ -13,7 +13,7 @@ mod replication;
 mod restored_schemas;
 mod rollbacks;
 mod saturated_disk;
-mod tiering;
+pub(crate) mod tiering;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -28,7 +28,7 @@ use crate::support::{properties_path, run_kafka_tool, run_ok};
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Options with prompt housekeeping. `settings` are further `KEY=VALUE` pairs, separated by spaces.
-fn options(settings: &str) -> NodeOptions {
+pub(crate) fn options(settings: &str) -> NodeOptions {
     let prompt = "log.initial.task.delay.ms=0 log.retention.check.interval.ms=200 log.cleaner.backoff.ms=200 \
                   log.segment.delete.delay.ms=200 log.flush.offset.checkpoint.interval.ms=200";
     let pairs = prompt.split(' ').chain(settings.split(' ')).filter_map(|it| it.split_once('='));
@@ -59,7 +59,7 @@ fn wait_for_state(node: &Node, text: &str) -> Result<()> {
 }
 
 /// Stops a node, and returns a copy of its log directory.
-fn stop_and_back_up(node: &mut Node) -> Result<PathBuf> {
+pub(crate) fn stop_and_back_up(node: &mut Node) -> Result<PathBuf> {
     node.stop()?;
 
     let backup = node.dir().join("backup");
@@ -68,7 +68,7 @@ fn stop_and_back_up(node: &mut Node) -> Result<PathBuf> {
 }
 
 /// Replaces `dir` with a backup. As with `cp -R`, modification times do not reveal the backup's age to the broker.
-fn restore_backup(backup: &Path, dir: &Path) -> Result<()> {
+pub(crate) fn restore_backup(backup: &Path, dir: &Path) -> Result<()> {
     std::fs::remove_dir_all(dir)?;
     copy_tree(backup, dir)?;
 
@@ -79,7 +79,7 @@ fn restore_backup(backup: &Path, dir: &Path) -> Result<()> {
 }
 
 /// Recovers the quorum on a stopped controller, after replacing its directory with `copy` if there is one, and starts it.
-fn recover_quorum(controller: &mut Node, copy: Option<&Path>) -> Result<()> {
+pub(crate) fn recover_quorum(controller: &mut Node, copy: Option<&Path>) -> Result<()> {
     if let Some(copy) = copy {
         restore_backup(copy, &controller.data_dir())?;
     }

@@ -43,6 +43,7 @@ mod log_files;
 mod log_sizes;
 mod many_partitions;
 mod migrate;
+mod mirror;
 mod operator_mistakes;
 mod outage;
 mod partition_directories;

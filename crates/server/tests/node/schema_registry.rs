@@ -1,5 +1,6 @@
 //! The schema registry in real nodes. The crate `registry` tests the API's rules, and the simulation its faults.
 
+mod mirrored;
 mod security;
 mod topic;
 mod validation;

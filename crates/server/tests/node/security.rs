@@ -23,7 +23,7 @@ pub(crate) const PLAIN_LOGIN_MODULE: &str =
 pub(crate) struct SecuredNode {
     pub(crate) node: Node,
     pub(crate) process: Process,
-    address: String,
+    pub(crate) address: String,
 }
 
 impl SecuredNode {

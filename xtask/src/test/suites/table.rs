@@ -49,6 +49,10 @@ pub(super) const SMOKE_TESTS: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "mirroring",
+        &["server node::mirror::records_configs_and_group_offsets_move_with_their_offsets"],
+    ),
+    (
         "schema registry",
         &[
             "server node::schema_registry::schemas_are_served_after_a_crash",
@@ -282,7 +286,9 @@ pub(crate) const SUITES: &[Suite] = &[
             "crates/cli",
             "crates/kafka-tools/",
             "docs/concepts/basics.md",
+            "docs/operate/mirroring.md",
             "docs/operate/racks.md",
+            "docs/operate/standby.md",
             "docs/operate/retention.md",
             "docs/start/five-minutes.md",
             "docs/develop/queues.md",
@@ -384,6 +390,20 @@ pub(crate) const SUITES: &[Suite] = &[
             "docs/operate/migrating-from-kafka.md",
         ],
         seconds: 420,
+        kind: SuiteKind::Plain,
+    },
+    Suite {
+        name: "mirroring",
+        description: "`ottla mirror` from Kafka 2.1, 3.9 with ZooKeeper, and the current release",
+        patterns: &["conformance mirroring"],
+        peers: &["aiven", "java", "kafka-zk", "python"],
+        paths: &[
+            "crates/admin/src/mirror",
+            "crates/cli/src/commands/mirror",
+            "crates/mirror",
+            "crates/record/",
+        ],
+        seconds: 120,
         kind: SuiteKind::Plain,
     },
     Suite {

@@ -10,7 +10,7 @@ use super::{TIMEOUT, options, start_cluster, start_on_own_host, wait_for_state};
 use crate::disk_hang::DiskHang;
 use crate::support::{create_assigned_topic, running_node};
 
-pub(super) async fn begin_transaction(node: &Node, topic: &str) -> Result<Producer> {
+pub(crate) async fn begin_transaction(node: &Node, topic: &str) -> Result<Producer> {
     let client = Client::new(ClientOptions::new(HostPort::parse_list(node.bootstrap())?));
     let mut options = ProducerOptions::default();
     options.transactional_id = Some(topic.into());

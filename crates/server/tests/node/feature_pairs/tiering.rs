@@ -18,10 +18,10 @@ use crate::support::{
     create_assigned_topic, properties_path, run_json, run_kafka_tool, run_line, running_node,
 };
 
-pub(super) const TIERED: &str = "remote.storage.enable=true local.retention.ms=1 retention.ms=-1";
+pub(crate) const TIERED: &str = "remote.storage.enable=true local.retention.ms=1 retention.ms=-1";
 const ENABLE: &str = "config alter topic t -s remote.storage.enable=true -s local.retention.ms=1";
 
-pub(super) fn tiering_options(store: &TempDir, settings: &str) -> NodeOptions {
+pub(crate) fn tiering_options(store: &TempDir, settings: &str) -> NodeOptions {
     let tiering = "remote.log.manager.task.interval.ms=200 remote.log.manager.task.retry.backoff.max.ms=1000 \
                    ottla.tier.upload.timeout.ms=1000 rlmm.config.remote.log.metadata.topic.num.partitions=1 \
                    rlmm.config.remote.log.metadata.topic.replication.factor=1";
@@ -40,7 +40,7 @@ fn list_offset(node: &Node, topic: &str, time: &str) -> Option<u64> {
     found.trim().rsplit(':').next()?.parse().ok()
 }
 
-pub(super) fn wait_until_remote(node: &Node, topic: &str) -> Result<()> {
+pub(crate) fn wait_until_remote(node: &Node, topic: &str) -> Result<()> {
     let is_remote = || {
         let end = list_offset(node, topic, "latest");
         end.is_some() && end == list_offset(node, topic, "earliest-local")

@@ -1,0 +1,181 @@
+//! Mirrors together with tiered storage, restores, quorum recovery and the way back to Kafka.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use ottla_sim_os::Control;
+use ottla_testkit::{JsonClient, Node, TempDir, copy_tree, wait_until};
+use serde_json::json;
+
+use super::{Clusters, TIMEOUT, advance, ensure_records};
+use crate::feature_pairs::tiering::{TIERED, tiering_options, wait_until_remote};
+use crate::feature_pairs::{options, recover_quorum, restore_backup, stop_and_back_up};
+use crate::support::run_line;
+
+fn tiered_flags() -> String {
+    Vec::from_iter(TIERED.split(' ').map(|it| format!("-c {it}"))).join(" ")
+}
+
+/// Both clusters have the records `a` and `b` only in their stores.
+fn start_tiered(stores: &[TempDir; 2]) -> Result<Clusters> {
+    let [source, target] = stores.each_ref().map(|store| tiering_options(store, ""));
+    let clusters = Clusters::start_with(source, target)?;
+
+    clusters.source.ottla(&format!("topic create t {}", tiered_flags()), "")?;
+    for value in ["a\n", "b\n"] {
+        clusters.source.ottla("produce t", value)?;
+        wait_until_remote(&clusters.source, "t")?;
+    }
+
+    clusters.create_mirror(&format!("-t t {}", tiered_flags()))?;
+    wait_until_remote(&clusters.target, "t")?;
+    Ok(clusters)
+}
+
+#[test]
+fn tiered_mirror_of_a_tiered_topic_continues_after_a_crash_and_a_promotion() -> Result<()> {
+    simulated!();
+
+    let stores = [TempDir::new("store")?, TempDir::new("store")?];
+    let mut clusters = start_tiered(&stores)?;
+    clusters.target.kill9()?;
+    clusters.source.ottla("produce t", "c\n")?;
+    clusters.target.restart()?;
+
+    clusters.catch_up()?;
+    clusters.target.ottla("mirror verify old", "")?;
+    clusters.target.ottla("mirror promote old --quiet-period 1s --yes", "")?;
+
+    clusters.target.ottla("produce t", "d\n")?;
+    wait_until_remote(&clusters.target, "t")?;
+    ensure_records(&clusters.target, "t", "0:a 1:b 2:c 3:d")
+}
+
+#[test]
+fn remote_segments_that_a_cut_discards_are_not_served_again() -> Result<()> {
+    simulated!();
+
+    let stores = [TempDir::new("store")?, TempDir::new("store")?];
+    let mut clusters = start_tiered(&stores)?;
+    clusters.target.ottla("mirror failover old --yes", "")?;
+    clusters.source.ottla("produce t", "lost\n")?;
+    wait_until_remote(&clusters.source, "t")?;
+    clusters.target.ottla("produce t", "c\n")?;
+
+    let target = clusters.target.bootstrap();
+    clusters.source.ottla(&format!("mirror reverse back --source {target} --yes --no-save"), "")?;
+    super::wait_until_healthy(clusters.source.bootstrap(), "back")?;
+    wait_until_remote(&clusters.source, "t")?;
+    ensure_records(&clusters.source, "t", "0:a 1:b 2:c")?;
+
+    clusters.source.kill9()?;
+    clusters.source.restart()?;
+    ensure_records(&clusters.source, "t", "0:a 1:b 2:c")
+}
+
+#[test]
+fn tiered_mirror_follows_a_recreated_topic_after_a_resync() -> Result<()> {
+    simulated!();
+
+    let stores = [TempDir::new("store")?, TempDir::new("store")?];
+    let mut clusters = start_tiered(&stores)?;
+    clusters.source.ottla("topic delete t --yes", "")?;
+    clusters.source.ottla("produce t", "x\ny\nz\n")?;
+    clusters.wait_for_stop("recreated")?;
+
+    clusters.target.ottla("mirror resync old --yes --no-save", "")?;
+    clusters.catch_up()?;
+    wait_until_remote(&clusters.target, "t")?;
+    ensure_records(&clusters.target, "t", "0:x 1:y 2:z")?;
+
+    clusters.target.kill9()?;
+    clusters.target.restart()?;
+    ensure_records(&clusters.target, "t", "0:x 1:y 2:z")
+}
+
+#[test]
+fn target_that_is_restored_from_a_backup_copies_the_rest_again() -> Result<()> {
+    simulated!();
+
+    let mut clusters = Clusters::with_mirrored_topic("", "a\n")?;
+    let backup = stop_and_back_up(&mut clusters.target)?;
+    clusters.source.ottla("produce t", "b\n")?;
+    clusters.target.restart()?;
+    clusters.catch_up()?;
+
+    clusters.target.stop()?;
+    restore_backup(&backup, &clusters.target.data_dir())?;
+    clusters.target.restart()?;
+    clusters.catch_up()?;
+    ensure_records(&clusters.target, "t", "0:a 1:b")
+}
+
+#[test]
+fn quorum_recovery_that_forgets_a_promotion_loses_no_record() -> Result<()> {
+    simulated!(only);
+
+    let metadata = TempDir::new("metadata")?;
+    let own = metadata.path().join("own");
+    let backup = metadata.path().join("backup");
+    let target = options(&format!("metadata.log.dir={}", own.display()));
+    let mut clusters = Clusters::start_with(options(""), target)?;
+    clusters.source.ottla("produce t", "a\n")?;
+    clusters.create_mirror("-t t")?;
+
+    clusters.target.stop()?;
+    copy_tree(&own, &backup)?;
+    clusters.target.restart()?;
+    clusters.target.ottla("mirror failover old --yes", "")?;
+    clusters.target.ottla("produce t", "own\n")?;
+    clusters.source.ottla("produce t", "late\n")?;
+    clusters.source.ottla("produce t", "later\n")?;
+
+    clusters.target.stop()?;
+    restore_backup(&backup, &own)?;
+    recover_quorum(&mut clusters.target, None)?;
+
+    clusters.wait_for_stop("diverged")?;
+    advance(Duration::from_secs(10));
+    clusters.target.ottla("mirror failover old --yes", "")?;
+    clusters.target.ottla("produce t", "next\n")?;
+    ensure_records(&clusters.target, "t", "0:a 1:own 2:next")
+}
+
+/// Whether Kafka's controller would fail to start from the node's metadata.
+fn replays_feature(node: &Node) -> Result<bool> {
+    let keys = ["ottla.status.metadata.mirror.feature"];
+    let resource = json!({"resourceType": 4, "resourceName": "1", "configurationKeys": keys});
+    let request = json!({"resources": [resource]});
+
+    let response = JsonClient::connect(node.bootstrap())?.call(("DescribeConfigs", 1), &request)?;
+    Ok(response["results"][0]["configs"][0]["value"].as_str().unwrap_or_default().parse()?)
+}
+
+#[test]
+fn feature_is_lowered_only_after_the_mirrored_producers_have_expired() -> Result<()> {
+    simulated!(only);
+
+    let mut clusters = Clusters::start_with(options(""), options(""))?;
+    clusters.source.ottla("produce t", "a\n")?;
+    clusters.create_mirror("-t t")?;
+
+    let lower = "cluster features --downgrade ottla.mirror.version=0";
+    let rejection =
+        |clusters: &Clusters| run_line(clusters.target.bootstrap(), lower, "").map(|it| it.stderr);
+    ensure!(rejection(&clusters)?.contains("Mirror old exists"), "{:?}", rejection(&clusters));
+
+    clusters.target.ottla("mirror failover old --yes", "")?;
+    clusters.target.ottla("mirror delete old", "")?;
+    ensure!(rejection(&clusters)?.contains("producer.id.expiration.ms"));
+    ensure!(replays_feature(&clusters.target)?);
+
+    Control::StepWallClock(Duration::from_secs(25 * 3600)).apply()?;
+    clusters.target.ottla(lower, "")?;
+
+    wait_until("a snapshot", TIMEOUT, || replays_feature(&clusters.target).is_ok_and(|it| !it))?;
+
+    clusters.target.kill9()?;
+    clusters.target.restart()?;
+    clusters.target.ottla("produce t", "b\n")?;
+    ensure_records(&clusters.target, "t", "0:a 1:b")
+}
