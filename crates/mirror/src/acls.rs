@@ -23,6 +23,8 @@ pub struct AclScope {
     pub transactional_ids: BTreeSet<String>,
     /// The topics that have been promoted. Their ACLs belong to this cluster.
     pub promoted_topics: BTreeSet<String>,
+    /// The groups with offsets in those.
+    pub promoted_groups: BTreeSet<String>,
     /// The principal on this cluster for one on the source.
     pub principals: BTreeMap<String, String>,
 }
@@ -70,71 +72,107 @@ pub fn plan_acls(
     let fences = find_fences(source);
     let source = source.iter().filter(|acl| !fences.contains(acl));
     let source = Vec::from_iter(source.map(|acl| map_principal(acl, &scope.principals)));
-    let wanted = wanted_acls(&source, scope);
+    let mut wanted = wanted_acls(&source, scope);
     let mut plan = AclPlan::default();
 
-    for acl in wanted.difference(target) {
-        let list = if acl.permission == Permission::Deny {
-            &mut plan.add_denies
-        } else {
-            &mut plan.add_allows
-        };
-        list.push(acl.clone());
+    let promoted_writers = writers(target.iter().filter(|acl| {
+        acl.resource_type == ResourceType::Topic
+            && scope.promoted_topics.contains(&acl.resource_name)
+    }));
+    let mut idle = BTreeSet::new();
+    for acl in owned.difference(&wanted) {
+        match ownership(acl, scope, &promoted_writers) {
+            Ownership::Released => plan.release.push(acl.clone()),
+            Ownership::Abandoned => plan.remove(acl),
+            Ownership::Kept => drop(idle.insert(acl.clone())),
+        }
     }
 
-    // An ACL that the source still implies stays, even if its group or transactional id is idle.
+    // An ACL that the source still implies stays, even if its group or transactional id is idle. So do its limits.
     let mut implied = BTreeSet::new();
     for kind in [ResourceType::Topic, ResourceType::Group, ResourceType::TransactionalId] {
-        let names = owned
-            .iter()
-            .filter(|acl| acl.resource_type == kind)
-            .map(|acl| acl.resource_name.clone());
-        implied.extend(narrow(&source, kind, &names.collect()));
+        let names = idle.iter().filter(|it| it.resource_type == kind);
+        implied.extend(narrow(&source, kind, &names.map(|it| it.resource_name.clone()).collect()));
+    }
+    wanted.extend(implied.iter().filter(|acl| acl.permission == Permission::Deny).cloned());
+
+    for acl in idle.difference(&implied) {
+        // The mirror of a topic that the source has deleted still has its records.
+        let protects_copy = acl.permission == Permission::Deny
+            && acl.resource_type == ResourceType::Topic
+            && !scope.topics.contains(&acl.resource_name);
+        if !protects_copy {
+            plan.remove(acl);
+        }
     }
 
-    for acl in owned.difference(&wanted) {
-        let is_topic = acl.resource_type == ResourceType::Topic;
-        let is_in_scope = match acl.resource_type {
-            ResourceType::Topic => scope.topics.contains(&acl.resource_name),
-            ResourceType::Group => scope.groups.contains(&acl.resource_name),
-            ResourceType::TransactionalId => false,
-            // A mirror never adds these, whatever its state says.
-            _ => {
-                plan.release.push(acl.clone());
-                continue;
-            }
-        };
-        // Another topic may get the name.
-        let is_abandoned =
-            is_topic && !is_in_scope && !scope.local_topics.contains(&acl.resource_name);
-
-        // The application of a promoted topic may need it here, although the source is being cleaned up.
-        let is_released = if is_topic {
-            scope.promoted_topics.contains(&acl.resource_name)
-        } else {
-            !is_in_scope && !scope.promoted_topics.is_empty()
-        };
-
+    for acl in wanted.difference(target) {
         match acl.permission {
-            _ if is_released => plan.release.push(acl.clone()),
-            _ if implied.contains(acl) && !is_abandoned => {}
-            Permission::Allow => plan.remove_allows.push(acl.clone()),
-            // The mirror of a topic that the source has deleted still has its records.
-            Permission::Deny if is_topic && !is_in_scope && !is_abandoned => {}
-            Permission::Deny => plan.remove_denies.push(acl.clone()),
+            Permission::Deny => plan.add_denies.push(acl.clone()),
+            Permission::Allow => plan.add_allows.push(acl.clone()),
         }
     }
     plan
+}
+
+impl AclPlan {
+    fn remove(&mut self, acl: &Acl) {
+        match acl.permission {
+            Permission::Allow => self.remove_allows.push(acl.clone()),
+            Permission::Deny => self.remove_denies.push(acl.clone()),
+        }
+    }
+}
+
+/// What becomes of an ACL that the mirror has added, and would not add now.
+enum Ownership {
+    /// The application of a promoted topic may need it here, although the source is being cleaned up.
+    Released,
+    /// Its topic is no longer mirrored, and another may get the name.
+    Abandoned,
+    /// It still follows the source.
+    Kept,
+}
+
+/// Only positive evidence releases an ACL, because a list of the source's groups may be incomplete.
+fn ownership(acl: &Acl, scope: &AclScope, promoted_writers: &BTreeSet<Principal>) -> Ownership {
+    let name = &acl.resource_name;
+
+    match acl.resource_type {
+        ResourceType::Topic if scope.promoted_topics.contains(name) => Ownership::Released,
+        ResourceType::Topic
+            if !scope.topics.contains(name) && !scope.local_topics.contains(name) =>
+        {
+            Ownership::Abandoned
+        }
+        ResourceType::Group
+            if scope.promoted_groups.contains(name) && !scope.groups.contains(name) =>
+        {
+            Ownership::Released
+        }
+        ResourceType::TransactionalId if promoted_writers.contains(&acl.principal) => {
+            Ownership::Released
+        }
+        ResourceType::Topic | ResourceType::Group | ResourceType::TransactionalId => {
+            Ownership::Kept
+        }
+        // A mirror never adds these, whatever its state says.
+        _ => Ownership::Released,
+    }
+}
+
+/// The principals that these ACLs allow to write.
+fn writers<'a>(acls: impl Iterator<Item = &'a Acl>) -> BTreeSet<Principal> {
+    let allows_write =
+        |acl: &&Acl| acl.permission == Permission::Allow && acl.operation.allows(Operation::Write);
+    acls.filter(allows_write).map(|acl| acl.principal.clone()).collect()
 }
 
 fn wanted_acls(source: &[Acl], scope: &AclScope) -> BTreeSet<Acl> {
     let mut wanted = narrow(source, ResourceType::Topic, &scope.topics);
 
     // Nothing else links a transactional id to a topic.
-    let is_writer =
-        |acl: &&Acl| acl.permission == Permission::Allow && acl.operation.allows(Operation::Write);
-    let writers =
-        BTreeSet::from_iter(wanted.iter().filter(is_writer).map(|acl| acl.principal.clone()));
+    let writers = writers(wanted.iter());
     let may_write = |acl: &Acl| {
         writers.contains(&acl.principal)
             || writers.iter().any(|it| it.is_everyone() || acl.principal.is_everyone())
@@ -284,5 +322,25 @@ mod tests {
         let expected =
             AclPlan { remove_allows: vec![abandoned], release: vec![forged], ..AclPlan::default() };
         assert_eq!(plan, expected);
+    }
+
+    #[test]
+    fn group_that_is_not_listed_still_follows_the_source_after_a_promotion() {
+        let group = |name| allow("a", Operation::Read, ResourceType::Group, name);
+        let owned = BTreeSet::from([group("idle"), group("moved"), group("revoked")]);
+        let source = [group("idle"), deny(group("id+"))];
+
+        let scope = AclScope {
+            promoted_topics: ["t".to_owned()].into(),
+            promoted_groups: ["moved".to_owned()].into(),
+            ..AclScope::default()
+        };
+        let expected = AclPlan {
+            add_denies: vec![deny(group("idle"))],
+            remove_allows: vec![group("revoked")],
+            release: vec![group("moved")],
+            ..AclPlan::default()
+        };
+        assert_eq!(plan_acls(&source, &owned, &owned, &scope), expected);
     }
 }

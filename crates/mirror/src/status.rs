@@ -121,6 +121,20 @@ pub enum StopReason {
 }
 
 impl StopReason {
+    /// The name in JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Diverged => "diverged",
+            Self::Truncated => "truncated",
+            Self::Deleted => "deleted",
+            Self::Recreated => "recreated",
+            Self::Stale => "stale",
+            Self::Overtaken => "overtaken",
+            Self::Corrupt => "corrupt",
+            Self::Other => "other",
+        }
+    }
+
     /// Whether the mirror may have records that the source has lost.
     pub fn is_changed_history(self) -> bool {
         !matches!(self, Self::Stale | Self::Overtaken | Self::Corrupt)

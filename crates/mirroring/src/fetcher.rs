@@ -216,10 +216,7 @@ impl Fetcher {
             return Ok(open.clone());
         }
 
-        // The source decides about `max.message.bytes`, so that alone must not raise the limit of every connection.
-        let may_have_large_batches =
-            self.slots.iter().any(|it| it.assigned.partition.batch_bytes_max > LARGE_FETCH_BYTES);
-        if std::mem::take(&mut self.has_failed) && may_have_large_batches {
+        if std::mem::take(&mut self.has_failed) {
             let permit = self.mirror.large_batch_connections.clone().try_acquire_owned().ok();
             self.large_batch_turn = permit.map(|it| (it, now.after(LARGE_BATCH_TIME)));
         }

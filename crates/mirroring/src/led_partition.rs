@@ -14,8 +14,6 @@ pub(crate) struct LedPartition {
     pub(crate) replica: Arc<Partition>,
     pub(crate) epoch: LeaderEpoch,
     pub(crate) topic: Arc<MirrorTopic>,
-    /// The topic's `max.message.bytes`.
-    pub(crate) batch_bytes_max: usize,
     /// Never held during I/O.
     pub(crate) copier: Arc<Mutex<Copier>>,
     /// Set once this leader has completed the promotion.
@@ -60,6 +58,7 @@ impl LedPartition {
         &self,
         context: &Context,
         is_mirror_paused: bool,
+        source_error: Option<&str>,
     ) -> Option<PartitionStatus> {
         // Read the source's end first: the log's offsets are then at least as recent.
         let mut status = PartitionStatus::default();
@@ -87,6 +86,12 @@ impl LedPartition {
         } else if let Some(obstacle) = log.obstacle {
             status.state = PartitionState::Waiting;
             status.detail = Some(obstacle.to_owned());
+        } else if let Some(error) = source_error
+            && status.state != PartitionState::Copying
+        {
+            // Without metadata, the partition's own error is outdated, or no fetcher has been started.
+            status.state = PartitionState::Waiting;
+            status.detail = Some(error.to_owned());
         }
         Some(status)
     }

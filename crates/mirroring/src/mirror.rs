@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_config::MirrorConfig;
-use ottla_mirror::{MirrorStatus, PartitionState, Throttle};
+use ottla_mirror::{MirrorStatus, Throttle};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 
@@ -82,19 +82,11 @@ impl Mirror {
         status.fetched_bytes = self.fetched_bytes.load(Ordering::Relaxed);
         status.throttled_ms = self.throttled_ms.load(Ordering::Relaxed);
         status.sync = self.sync.lock().as_ref().map(|report| report.status(now));
-        status
-            .partitions
-            .extend(self.led_partitions().iter().filter_map(|it| it.status(context, is_paused)));
 
-        // Without metadata, no fetcher has been started that would report this.
-        let unrouted =
-            status.partitions.iter_mut().filter(|it| it.state == PartitionState::Verifying);
-        for partition in unrouted {
-            if status.error.is_some() {
-                partition.state = PartitionState::Waiting;
-                partition.detail.clone_from(&status.error);
-            }
-        }
+        let partitions = self.led_partitions();
+        let error = status.error.as_deref();
+        status.partitions =
+            partitions.iter().filter_map(|it| it.status(context, is_paused, error)).collect();
         status
     }
 }

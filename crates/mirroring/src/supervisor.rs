@@ -154,7 +154,6 @@ fn update_partitions(
 struct TopicSettings {
     topic: Arc<MirrorTopic>,
     rules: CopyRules,
-    batch_bytes_max: usize,
 }
 
 impl TopicSettings {
@@ -185,8 +184,7 @@ impl TopicSettings {
             rules.delete_retention = Some(retention.unwrap_or(own.tombstone_retention));
         }
 
-        let batch_bytes_max = usize::try_from(own.message_bytes_max).unwrap_or(usize::MAX);
-        Self { topic: topic.clone(), rules, batch_bytes_max }
+        Self { topic: topic.clone(), rules }
     }
 
     fn lead(
@@ -199,7 +197,6 @@ impl TopicSettings {
         if let Some(previous) = previous
             && previous.epoch == epoch
             && previous.topic == self.topic
-            && previous.batch_bytes_max == self.batch_bytes_max
         {
             previous.copier.lock().set_rules(self.rules);
             return previous.clone();
@@ -216,15 +213,7 @@ impl TopicSettings {
         copier.lock().reset();
 
         let topic = self.topic.clone();
-        let batch_bytes_max = self.batch_bytes_max;
-        Arc::new(LedPartition {
-            replica,
-            epoch,
-            topic,
-            batch_bytes_max,
-            copier,
-            promotion: Mutex::default(),
-        })
+        Arc::new(LedPartition { replica, epoch, topic, copier, promotion: Mutex::default() })
     }
 }
 

@@ -230,7 +230,6 @@ impl Syncer {
         let metadata = clusters.source.client().metadata(None, false).await?;
         clusters.source.client().forget_topics();
         let mut selection = self.select_topics(clusters, local, &metadata);
-        selection.retain_offsets(&mut snapshot);
 
         // A topic's ACLs are in force before its first record.
         if clusters.config.copies_acls && (is_full || selection.has_new_topics()) {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ottla_config::MetricsDetail;
 use ottla_metadata::mirror::FEATURE;
 use ottla_metrics::{Columns, Definition, label, table as names};
-use ottla_mirror::{MirrorStatus, PartitionState, PartitionStatus};
+use ottla_mirror::{GroupState, MirrorStatus, PartitionState, PartitionStatus};
 
 use crate::gauges::{bool_to_f64, u64_to_f64, usize_to_f64};
 use crate::partition_table::PartitionTable;
@@ -27,9 +27,7 @@ const MIRRORS: &[MirrorMetric] = &[
     (&names::MIRROR_FETCHED_BYTES, |status| u64_to_f64(status.fetched_bytes)),
     (&names::MIRROR_THROTTLE_TIME, |status| to_seconds(status.throttled_ms)),
     (&names::MIRROR_SOURCE_FAILING, |status| bool_to_f64(status.error.is_some())),
-    (&names::MIRROR_SYNC_FAILING, |status| {
-        status.sync.as_ref().map_or(f64::NAN, |sync| bool_to_f64(sync.error.is_some()))
-    }),
+    (&names::MIRROR_SYNC_FAILING, |status| is_sync_failing(status).map_or(f64::NAN, bool_to_f64)),
     (&names::MIRROR_OFFSETS_AGE, |status| offsets_age_ms(status).map_or(f64::NAN, to_seconds)),
     (&names::MIRROR_LATE_OFFSETS, |status| late_offsets(status).map_or(f64::NAN, u64_to_f64)),
 ];
@@ -150,12 +148,23 @@ fn stale_ratio(status: &PartitionStatus) -> Option<f64> {
     (status.log_start < status.log_end).then(|| u64_to_f64(percent) / 100.0)
 }
 
-/// Offsets are no longer copied after the last promotion.
+/// Nothing is synced after the last promotion.
+fn is_all_promoted(status: &MirrorStatus) -> bool {
+    !status.topics.is_empty() && status.topics.values().all(|it| it.is_promoted)
+}
+
+fn is_sync_failing(status: &MirrorStatus) -> Option<bool> {
+    let sync = status.sync.as_ref()?;
+    let is_incomplete = !sync.skipped_topics.is_empty()
+        || sync.groups.values().any(|it| it.state == GroupState::Failed);
+
+    Some(sync.error.is_some() || (is_incomplete && !is_all_promoted(status)))
+}
+
+/// Before a broker's first commit, the offsets are at least as old as its sync.
 fn offsets_age_ms(status: &MirrorStatus) -> Option<u64> {
-    if !status.topics.is_empty() && status.topics.values().all(|it| it.is_promoted) {
-        return None;
-    }
-    status.sync.as_ref()?.offsets_age_ms
+    let sync = status.sync.as_ref()?;
+    (!is_all_promoted(status)).then(|| sync.offsets_age_ms.unwrap_or(sync.running_ms))
 }
 
 fn late_offsets(status: &MirrorStatus) -> Option<u64> {
@@ -243,7 +252,9 @@ mod tests {
             (false, Value::Null, "sync_failing", None),
             (false, json!({}), "sync_failing", Some(0.0)),
             (false, json!({"error": "e"}), "sync_failing", Some(1.0)),
-            (false, json!({}), "group_offsets_age_seconds", None),
+            (false, json!({"skipped_topics": {"u": "e"}}), "sync_failing", Some(1.0)),
+            (false, json!({"groups": {"g": {"state": "failed"}}}), "sync_failing", Some(1.0)),
+            (false, json!({"running_ms": 9_000}), "group_offsets_age_seconds", Some(9.0)),
             (false, json!({"offsets_age_ms": 2_000}), "group_offsets_age_seconds", Some(2.0)),
             (true, json!({"offsets_age_ms": 2_000}), "group_offsets_age_seconds", None),
             (false, json!({"running_ms": 60_000}), "late_offsets", None),

@@ -74,12 +74,15 @@ pub async fn check_source(
     settings: &Settings,
 ) -> Result<CheckReport, Failure> {
     let texts = settings.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?)));
-    let config = MirrorConfig::read(name, texts.collect())
-        .map_err(|error| Failure::usage(error.to_string()))?;
+    let config = MirrorConfig::read(name, texts.collect()).map_err(|error| {
+        Failure::usage(error.to_string()).with_hint(
+            "--topic, --exclude and --group take regular expressions, such as '.*' or 'orders.*'.",
+        )
+    })?;
 
     let on_source = |error| {
         let failure = Failure::from(&error);
-        let hint = "Check --source and --source-config. This machine and every broker must reach the source.";
+        let hint = "Check --source, and the TLS and SASL settings in --source-config. This machine and every broker must reach the source.";
         Failure { message: format!("the source: {}", failure.message), ..failure }.with_hint(hint)
     };
     let metadata = source.client().metadata(None, false).await.map_err(on_source)?;
@@ -128,34 +131,49 @@ async fn check_target(
     report: &mut CheckReport,
 ) {
     let checked = async {
-        let own_topics = BrokerReports::fetch(admin).await?.topics(&config.name);
+        let reports = BrokerReports::fetch(admin).await?;
+        let mut mirrors = BTreeMap::new();
+        for name in reports.names() {
+            mirrors.extend(reports.topics(name).into_iter().map(|it| (it.topic, name.clone())));
+        }
+
         let mut settings = settings.clone();
         settings.insert("cluster.id".to_owned(), report.cluster_id.clone());
         if !definition::list_definitions(admin).await?.contains_key(&config.name) {
             definition::write(admin, &config.name, settings, true).await?;
         }
 
-        let existing =
-            admin.client().metadata(None, false).await?.topics.into_iter().map(|it| it.name);
-        let is_taken = |name: &String| {
-            report.topics.binary_search(name).is_ok()
-                && !own_topics.iter().any(|it| it.topic == *name)
-        };
-        Ok::<_, Failure>(Vec::from_iter(existing.filter(is_taken)))
+        // By the mirror that has them, if any.
+        let mut taken: BTreeMap<Option<String>, Vec<String>> = BTreeMap::new();
+        for topic in admin.client().metadata(None, false).await?.topics {
+            let mirror = mirrors.remove(&topic.name);
+            if report.topics.binary_search(&topic.name).is_ok()
+                && mirror.as_ref() != Some(&config.name)
+            {
+                taken.entry(mirror).or_default().push(topic.name);
+            }
+        }
+        Ok::<_, Failure>(taken)
     };
 
-    match checked.await {
-        Ok(taken) if taken.is_empty() => {
-            report.add("target", CheckLevel::Ok, "this cluster can hold the mirror")
-        }
-        Ok(taken) => {
-            let detail = format!(
-                "this cluster already has {}; delete them, or leave them out with --exclude",
-                abbreviate_list(&taken)
-            );
-            report.add("target", CheckLevel::Failed, detail);
-        }
-        Err(failure) => report.add("target", CheckLevel::Failed, failure.message),
+    let taken = match checked.await {
+        Ok(taken) => taken,
+        Err(failure) => return report.add("target", CheckLevel::Failed, failure.message),
+    };
+    if taken.is_empty() {
+        report.add("target", CheckLevel::Ok, "this cluster can hold the mirror");
+    }
+    for (mirror, topics) in taken {
+        let topics = abbreviate_list(&topics);
+        let detail = match mirror {
+            Some(name) => {
+                format!("mirror {name} has {topics}, so a new mirror must leave them out")
+            }
+            None => format!(
+                "this cluster already has {topics}; leave them out with --exclude, or delete them"
+            ),
+        };
+        report.add("target", CheckLevel::Failed, detail);
     }
 }
 
@@ -164,7 +182,8 @@ async fn check_topics(source: &Admin, topics: &[TopicMetadata], report: &mut Che
         return report.add(
             "topics",
             CheckLevel::Warning,
-            "no topic of the source matches yet, or the user may not describe any that does",
+            "no topic of the source matches yet, or the user may not describe any that does; --topic takes a regular \
+             expression, and -b is the cluster that gets the copy",
         );
     }
 
@@ -189,7 +208,10 @@ async fn check_topics(source: &Admin, topics: &[TopicMetadata], report: &mut Che
         return report.add(
             "topics",
             CheckLevel::Failed,
-            format!("cannot read {}: {failure}", abbreviate_list(&failed)),
+            format!(
+                "cannot read {} on the source, which needs Read: {failure}",
+                abbreviate_list(&failed)
+            ),
         );
     }
 
@@ -334,8 +356,8 @@ async fn check_groups(source: &Admin, config: &MirrorConfig, report: &mut CheckR
     match copied.is_empty() {
         true => report.add(
             "groups",
-            CheckLevel::Ok,
-            "no group that the user may describe has offsets in these topics",
+            CheckLevel::Warning,
+            "the source shows no group with offsets in these topics; if it has any, the user lacks Describe on them",
         ),
         false => report.add(
             "groups",

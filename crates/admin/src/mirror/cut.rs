@@ -18,10 +18,12 @@ pub use self::save::RecordSink;
 use super::compare::LogPair;
 use super::concurrently;
 use super::report::{MirrorReport, TopicReport, partition_name};
-use super::topics::{TopicChanges, TopicFilter, alter_topics};
+use super::topics::{TopicChanges, TopicFilter, alter_topics, has_flag};
 use super::verify::{COMPARISONS_MAX, log_pair, may_be_compacted};
 use crate::text::abbreviate_list;
 use crate::{Exit, Failure, Reporter};
+
+pub(super) const TIERED: &str = "remote.storage.enable";
 
 /// A list of cuts must fit in one config, beside earlier ones.
 const CUT_TEXT_MAX: usize = 12_000;
@@ -41,7 +43,9 @@ pub struct PartitionCut {
     pub diverges_at: u64,
     /// Whether all records are discarded, and not only those from `diverges_at` on.
     pub copies_again: bool,
-    /// The records before this offset are saved too, because the source has deleted them.
+    /// Whether that may also happen otherwise: a tiered log can be cut only within its local segments.
+    pub may_copy_again: bool,
+    /// The records before this offset are only here, and the mirror is meant to keep them.
     #[serde(skip)]
     pub(super) saves_before: u64,
     /// Transactions that began before `diverges_at`, and that the source has aborted. They are saved if they are committed
@@ -81,6 +85,7 @@ impl PartitionCut {
     pub(super) async fn plan(
         logs: LogPair<'_>,
         promoted: Option<&PartitionStatus>,
+        is_tiered: bool,
     ) -> Result<Self, Failure> {
         let ours = logs.mirror.offsets().await?;
         let theirs = logs.source.offsets().await?;
@@ -97,8 +102,13 @@ impl PartitionCut {
         let mut cut = Self::whole(logs, &ours);
         if let Some(common_end) = common_end {
             cut.diverges_at = common_end.0;
-            cut.copies_again = (logs.is_compacted && common_end < ours.end)
-                || (common_end <= theirs.start && common_end > Offset::ZERO);
+
+            // A difference in the source's first batch may have begun earlier.
+            let continues = theirs.start < common_end
+                || (theirs.start == common_end && (is_equal || common_end == Offset::ZERO));
+            // Compaction may have removed the values that the discarded records had replaced.
+            cut.copies_again = !continues || (logs.is_compacted && common_end < ours.end);
+            cut.may_copy_again = is_tiered && common_end < ours.end;
         }
         cut.saves_before = theirs.start.0;
         cut.aborted_on_source = promoted.map(|it| it.transactions.clone()).unwrap_or_default();
@@ -125,6 +135,15 @@ impl PartitionCut {
     /// The number of offsets that precede the source's log.
     pub(super) fn older_offsets(&self) -> u64 {
         self.saves_before.min(self.diverges_at).saturating_sub(self.log_start)
+    }
+
+    pub(super) fn describe_older(&self) -> String {
+        format!("{}-{} ({})", self.topic, self.partition, self.older_offsets())
+    }
+
+    /// Whether the cut may discard the older offsets too.
+    pub fn discards_older(&self) -> bool {
+        (self.copies_again || self.may_copy_again) && self.older_offsets() > 0
     }
 
     fn offset(&self) -> u64 {
@@ -180,10 +199,7 @@ impl CutPlan {
                  other topics with --topic.",
                 report.name
             );
-            let message = format!(
-                "the source does not show topic {name} with {} partitions",
-                topic.partitions.len()
-            );
+            let message = format!("topic {name} is missing on the source, or has fewer partitions");
             return Err(Failure::new(Exit::Conflict, message).with_hint(hint));
         };
 
@@ -209,6 +225,7 @@ impl CutPlan {
         }
 
         let is_compacted = may_be_compacted(admin, name).await?;
+        let is_tiered = has_flag(admin, name, TIERED).await?;
         let cuts = concurrently(partitions, COMPARISONS_MAX, |status| {
             Box::pin(async move {
                 let logs = log_pair(admin, source, status, is_compacted);
@@ -216,7 +233,7 @@ impl CutPlan {
                     return Ok(PartitionCut::whole(logs, &logs.mirror.offsets().await?));
                 }
 
-                let mut cut = PartitionCut::plan(logs, None).await?;
+                let mut cut = PartitionCut::plan(logs, None, is_tiered).await?;
                 if !status.stop_reason.is_some_and(StopReason::is_changed_history) {
                     cut.diverges_at = cut.log_end;
                     cut.copies_again = true;
@@ -230,6 +247,24 @@ impl CutPlan {
 
     pub(super) fn for_reversal(partitions: Vec<PartitionCut>) -> Self {
         Self { partitions, is_reversal: true, ..Self::default() }
+    }
+
+    /// Fails if the cuts may discard records that a mirror with its own retention has kept.
+    pub fn check_older_records_stay(&self) -> Result<(), Failure> {
+        let affected = self.partitions.iter().filter(|it| it.discards_older());
+        let affected = Vec::from_iter(affected.map(PartitionCut::describe_older));
+        if affected.is_empty() {
+            return Ok(());
+        }
+
+        let message = format!(
+            "these partitions may have to be copied again, but have older offsets than the source: {}",
+            abbreviate_list(&affected)
+        );
+        Err(Failure::new(Exit::Conflict, message).with_hint(
+            "--discard-older saves those records to the file too, and deletes them, also from tiered storage. To keep a \
+             topic as it is, leave it out with --topic.",
+        ))
     }
 
     /// The report of a dry run.

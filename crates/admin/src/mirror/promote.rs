@@ -14,6 +14,7 @@ use super::definition::{self, POLL_INTERVAL};
 use super::fence::Fence;
 use super::report::{MirrorReport, fetch_report};
 use super::topics::{TopicFilter, alter_topics};
+use crate::text::abbreviate_list;
 use crate::{Exit, Failure, Reporter};
 
 /// How long the report waits for the leaders. An offline partition completes its promotion when it has a leader again.
@@ -83,16 +84,21 @@ pub async fn promote(
         }
 
         let converged = prepare(admin, &report, &topics, options, reporter).await?;
-        warnings = converged.warnings.clone();
-        remove_source(admin, select_unpromoted(&converged, &options.topics)?, 0).await?;
+        warnings = promotion_warnings(&converged);
+
+        // A topic that was found meanwhile gets its fence or hold in the next round.
+        let mut ready = select_unpromoted(&converged, &options.topics)?;
+        if options.fence.is_some() || options.holds_producers {
+            ready.retain(|name| topics.contains(name));
+        }
+        remove_source(admin, ready.clone(), 0).await?;
 
         if options.topics.is_all() {
             definition::set(admin, &name, "closed", Some("true")).await?;
         }
-        report = fetch_promoted(admin, &converged, &options.topics).await?;
+        report = fetch_promoted(admin, &converged, &ready).await?;
     }
 
-    warnings.retain(|it| !it.contains("are held"));
     summarize(&report, &options.topics, false, None, warnings)
 }
 
@@ -116,13 +122,13 @@ async fn prepare(
     };
 
     let fence = match &options.fence {
-        Some(source) => Some(Fence::plan(source, topics).await?),
+        Some(source) => Some(Fence::plan(source, topics).await.map_err(on_source)?),
         None => None,
     };
     let prepared = async {
         hold(Some("true")).await?;
         if let Some(fence) = &fence {
-            fence.raise().await?;
+            fence.raise().await.map_err(on_source)?;
         }
         convergence::wait(admin, &report.name, options, reporter).await
     };
@@ -147,6 +153,10 @@ async fn prepare(
     Err(failure)
 }
 
+fn on_source(failure: Failure) -> Failure {
+    Failure { message: format!("cannot fence the source: {}", failure.message), ..failure }
+}
+
 /// Makes topics writable without waiting for the source. With a `gap`, each partition first skips that many offsets.
 pub async fn fail_over(
     admin: &Admin,
@@ -155,19 +165,37 @@ pub async fn fail_over(
     gap: u32,
 ) -> Result<PromotionReport, Failure> {
     let offsets_age_ms = report.sync.as_ref().and_then(|it| it.offsets_age_ms);
-    let warnings = report.warnings.clone();
+    let warnings = promotion_warnings(&report);
     if filter.is_all() {
         definition::set(admin, &report.name, "closed", Some("true")).await?;
     }
 
     for _ in 0..ROUNDS_MAX {
-        remove_source(admin, select_unpromoted(&report, filter)?, gap).await?;
-        report = fetch_promoted(admin, &report, filter).await?;
+        let topics = select_unpromoted(&report, filter)?;
+        remove_source(admin, topics.clone(), gap).await?;
+        report = fetch_promoted(admin, &report, &topics).await?;
         if select_unpromoted(&report, filter)?.is_empty() {
             break;
         }
     }
     summarize(&report, filter, true, offsets_age_ms, warnings)
+}
+
+/// What the promoted topics lack, according to the last report before the promotion.
+fn promotion_warnings(report: &MirrorReport) -> Vec<String> {
+    let mut warnings = report.warnings.clone();
+    warnings.retain(|it| !it.contains("are held"));
+    let Some(sync) = &report.sync else { return warnings };
+
+    let skipped = Vec::from_iter(sync.skipped_topics.keys().cloned());
+    if !skipped.is_empty() {
+        warnings.push(format!("these topics were not mirrored: {}", abbreviate_list(&skipped)));
+    }
+    if sync.groups.is_empty() && sync.offsets_age_ms.is_some() {
+        let text = "the source has shown no group offsets; if it has any, the mirror's user lacks Describe on the groups";
+        warnings.push(text.to_owned());
+    }
+    warnings
 }
 
 async fn remove_source(admin: &Admin, topics: Vec<String>, gap: u32) -> Result<(), Failure> {
@@ -178,13 +206,12 @@ async fn remove_source(admin: &Admin, topics: Vec<String>, gap: u32) -> Result<(
     alter_topics(admin, topics.into_iter().map(|topic| (topic, changes.clone()))).await
 }
 
-/// Waits until the leaders of the topics that were selected in `before` have completed their promotion.
+/// Waits until the leaders of these topics have completed their promotion.
 async fn fetch_promoted(
     admin: &Admin,
     before: &MirrorReport,
-    filter: &TopicFilter,
+    topics: &[String],
 ) -> Result<MirrorReport, Failure> {
-    let topics = select_unpromoted(before, filter)?;
     let start = Instant::now();
 
     loop {

@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ottla_client::{Admin, ClientError, ConfigResource, ResourceType};
 use ottla_mirror::{
-    GroupState, MirrorStatus, PartitionState, PartitionStatus, STATUS_KEY, StopReason, SyncStatus,
-    TopicStatus,
+    GroupState, LateWrite, MirrorStatus, PartitionState, PartitionStatus, STATUS_KEY, StopReason,
+    SyncStatus, TopicStatus,
 };
 use ottla_types::NodeId;
 use serde::Serialize;
@@ -303,10 +303,11 @@ fn find_problems(report: &MirrorReport) -> Vec<String> {
     problems.extend(group_partitions(report.copied_partitions(), |it| {
         let detail = it.detail.clone().unwrap_or_default();
         match it.state {
-            PartitionState::Stopped => Some((
-                format!("{:?}", it.stop_reason),
-                format!("stopped: {detail}. {}", stop_advice(name, it.stop_reason)),
-            )),
+            PartitionState::Stopped => {
+                let reason = it.stop_reason.unwrap_or(StopReason::Other).name();
+                let advice = stop_advice(name, it.stop_reason);
+                Some((reason.to_owned(), format!("stopped ({reason}): {detail}. {advice}")))
+            }
             PartitionState::Waiting
                 if !report.broker_errors.values().any(|error| error.ends_with(&detail)) =>
             {
@@ -356,13 +357,18 @@ fn find_problems(report: &MirrorReport) -> Vec<String> {
     }));
     if is_copying {
         for (topic, reason) in sync.skipped_topics.iter().take(5) {
-            problems.push(format!("topic {topic} is not mirrored: {reason}"));
+            problems.push(format!("topic {topic} is not mirrored: {reason}. To accept that, run `ottla mirror alter {name}` with --exclude"));
         }
     }
 
-    let late = Vec::from_iter(
-        sync.late_writes.iter().map(|it| format!("{}-{} ({})", it.topic, it.partition, it.offsets)),
-    );
+    let describe = |it: &LateWrite| {
+        let partition =
+            report.topic(&it.topic).and_then(|topic| topic.partitions.get(it.partition as usize));
+        let first =
+            partition.and_then(|it| it.promotion_offset).map(|it| format!(" from offset {it}"));
+        format!("{}-{} ({}{})", it.topic, it.partition, it.offsets, first.unwrap_or_default())
+    };
+    let late = Vec::from_iter(sync.late_writes.iter().map(describe));
     if !late.is_empty() {
         problems.push(format!(
             "the source has offsets that were not copied before the promotion: {}. Stop its producers; `ottla mirror reverse` saves such records of an Ottla cluster",

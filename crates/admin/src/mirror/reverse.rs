@@ -3,19 +3,21 @@
 use std::time::Duration;
 
 use ottla_client::Admin;
+use ottla_config::RegistryConfig;
 use ottla_metadata::mirror::{MirrorLink, PAUSED, SOURCE};
 use ottla_mirror::PartitionState;
+use ottla_registry::TOPIC as SCHEMAS;
 use ottla_types::{TopicId, WallTime};
 use tokio::time::Instant;
 
 use super::concurrently;
-use super::cut::{CutPlan, PartitionCut};
+use super::cut::{CutPlan, PartitionCut, TIERED};
 use super::definition::{
     POLL_INTERVAL, Settings, SyncRequest, delete_client_keys, list_definitions,
 };
 use super::fence::Fence;
 use super::report::{BrokerReports, TopicReport, fetch_report};
-use super::topics::{TopicFilter, alter_topics};
+use super::topics::{TopicFilter, alter_topics, has_flag};
 use super::verify::{COMPARISONS_MAX, log_pair, may_be_compacted};
 use crate::text::abbreviate_list;
 use crate::{Exit, Failure};
@@ -85,6 +87,12 @@ impl ReversePlan {
                 return Err(Failure::new(Exit::Conflict, message)
                     .with_hint("Add the partitions there first."));
             }
+            if topic.topic == SCHEMAS && has_flag(admin, SCHEMAS, RegistryConfig::MANAGED).await? {
+                let message = format!("this cluster's schema registry manages {SCHEMAS}");
+                return Err(Failure::new(Exit::Conflict, message).with_hint(
+                    "Run `ottla schema hand-back` on the cluster of -b first, which makes its registry read-only.",
+                ));
+            }
             if !topic.has_reported() {
                 return Err(Failure::new(
                     Exit::Connection,
@@ -120,10 +128,12 @@ impl ReversePlan {
 
         for (topic, _) in &self.topics {
             let is_compacted = may_be_compacted(admin, &topic.topic).await?;
+            let is_tiered = has_flag(admin, &topic.topic, TIERED).await?;
             let planned = concurrently(&topic.partitions, COMPARISONS_MAX, |status| {
                 Box::pin(PartitionCut::plan(
                     log_pair(admin, source, status, is_compacted),
                     Some(status),
+                    is_tiered,
                 ))
             });
             cuts.extend(planned.await.into_iter().collect::<Result<Vec<_>, _>>()?);
@@ -139,9 +149,7 @@ impl ReversePlan {
     /// Fails if the mirror would delete older records that only this cluster has, unless `settings` decide about them.
     pub fn check_older_records(cuts: &CutPlan, settings: &Settings) -> Result<(), Failure> {
         let older = cuts.partitions.iter().filter(|it| it.older_offsets() > 0);
-        let older = Vec::from_iter(
-            older.map(|it| format!("{}-{} ({})", it.topic, it.partition, it.older_offsets())),
-        );
+        let older = Vec::from_iter(older.map(PartitionCut::describe_older));
         if older.is_empty() || own_retention(settings).is_some() {
             return Ok(());
         }

@@ -58,6 +58,17 @@ impl TopicFilter {
     }
 }
 
+/// Whether a topic's boolean config is true.
+pub(super) async fn has_flag(admin: &Admin, topic: &str, key: &str) -> Result<bool, Failure> {
+    let resource = ConfigResource::new(ResourceType::Topic, topic);
+    let entries = admin.describe_configs(&resource, Some(&[key]), false).await?;
+
+    Ok(entries
+        .iter()
+        .filter_map(|it| it.value.as_deref())
+        .any(|it| it.eq_ignore_ascii_case("true")))
+}
+
 /// Changes the configs of each topic, atomically for each. Returns the first failure after all were tried.
 pub(super) async fn alter_topics(
     admin: &Admin,

@@ -36,6 +36,8 @@ pub struct VerifiedPartition {
     pub from: u64,
     /// The end of the offsets that both sides have, or the promotion offset.
     pub to: u64,
+    /// The number of the source's earlier offsets.
+    pub older_on_source: u64,
     /// The number of the source's later offsets.
     pub not_copied: u64,
     /// The number of batches with the same offsets and checksum.
@@ -155,6 +157,7 @@ async fn compare(
     let end = common.end.min(source.end).max(common.start);
     result.from = common.start.0;
     result.to = end.0;
+    result.older_on_source = mirror.start.0.saturating_sub(source.start.0);
     result.not_copied = source.end.0.saturating_sub(end.0);
 
     let compared = logs.compare(common.start..end, Some(progress)).await?;

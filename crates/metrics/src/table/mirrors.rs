@@ -27,11 +27,11 @@ area! {
         MIRROR_SOURCE_FAILING = Definition::new("ottla_mirror_source_failing", MetricType::Gauge).tags(label::Mirror::NAMES),
             "1 while this broker has partitions to copy and cannot read the source's metadata, otherwise 0.";
         MIRROR_SYNC_FAILING = Definition::new("ottla_mirror_sync_failing", MetricType::Gauge).tags(label::Mirror::NAMES),
-            "1 if the last sync of topics, configs, group offsets and ACLs failed, otherwise 0; reported by the one broker \
-             that syncs the mirror.";
+            "1 if the last sync of topics, configs, group offsets and ACLs failed or skipped a topic or group, otherwise 0; \
+             reported by the one broker that syncs the mirror.";
         MIRROR_OFFSETS_AGE = Definition::new("ottla_mirror_group_offsets_age_seconds", MetricType::Gauge).tags(label::Mirror::NAMES),
-            "Time since the copied group offsets were read from the source; reported by the syncing broker from its first \
-             commit until all topics are promoted.";
+            "Time since the copied group offsets were read from the source, or since the syncing broker began if it has \
+             copied none; reported until all topics are promoted.";
         MIRROR_LATE_OFFSETS = Definition::new("ottla_mirror_late_offsets", MetricType::Gauge).tags(label::Mirror::NAMES),
             "Number of offsets that the source has beyond the promotion offsets; reported by the syncing broker once a topic \
              is promoted. Absent if none were found and the source cannot be checked.";

@@ -36,12 +36,21 @@ impl Syncer {
 
         let mut scope = AclScope::default();
         scope.topics.extend(selection.topics.keys().cloned());
-        scope.groups.extend(snapshot.groups.keys().chain(snapshot.share_groups.keys()).cloned());
         for (name, topic) in local {
             if topic.mirror.is_promoted() {
                 scope.promoted_topics.insert(name.clone());
             } else {
                 scope.local_topics.insert(name.clone());
+            }
+        }
+        for (id, offsets) in snapshot.groups.iter().chain(&snapshot.share_groups) {
+            let reads =
+                |topics: &BTreeSet<String>| offsets.keys().any(|(it, _)| topics.contains(it));
+            if reads(&scope.topics) {
+                scope.groups.insert(id.clone());
+            }
+            if reads(&scope.promoted_topics) {
+                scope.promoted_groups.insert(id.clone());
             }
         }
         scope.principals.clone_from(&clusters.config.principals);

@@ -38,7 +38,7 @@ impl Syncer {
         let statuses = self.partition_statuses(&target).await;
         let is_committed = |it: &PartitionStatus| {
             it.state == PartitionState::Promoted
-                && it.promotion_offset.is_none_or(|offset| offset < it.high_watermark)
+                && it.promotion_offset.map_or(it.log_end, |offset| offset + 1) <= it.high_watermark
         };
 
         for (name, topic) in topics {

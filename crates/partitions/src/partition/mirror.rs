@@ -214,9 +214,8 @@ impl<S: Storage> Partition<S> {
             (!replica.log().is_failed()).then(|| (offset, replica.log().log_start_offset()))
         })??;
 
-        // Compaction has removed the values that the discarded records had replaced.
-        let is_compacted = self.cleaned_offset().is_some_and(|cleaned| offset < cleaned);
-        Some(if is_compacted || offset < start { Offset::ZERO } else { offset })
+        // No record is left, and the source's log may start anywhere before.
+        Some(if offset < start { Offset::ZERO } else { offset })
     }
 
     pub(crate) fn cut(&self, offset: Offset) -> Result<(), FollowError> {

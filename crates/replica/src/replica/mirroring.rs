@@ -113,10 +113,7 @@ impl<S: Storage> Replica<S> {
         let start = self.log.log_start_offset();
         let is_restarted = start == self.log.end_offset() && self.log.last_record_epoch().is_none();
 
-        self.log.first_own_epoch() > LeaderEpoch::ZERO
-            && !self.log.is_tiered()
-            && is_restarted
-            && leader_start < start
+        self.log.first_own_epoch() > LeaderEpoch::ZERO && is_restarted && leader_start < start
     }
 
     /// Discards the records from `offset` on, whatever the role. Every replica does this before it takes its role in the

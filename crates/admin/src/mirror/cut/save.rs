@@ -30,7 +30,7 @@ pub(super) async fn save_records(
     report: &mut CutReport,
 ) -> Result<(), Failure> {
     let log = RemoteLog { admin, topic: &cut.topic, index: PartitionIndex(cut.partition) };
-    let saves_oldest = cut.copies_again && cut.log_start < cut.saves_before;
+    let saves_oldest = cut.discards_older();
     let first =
         cut.aborted_on_source.iter().map(|it| it.first_offset).fold(cut.diverges_at, u64::min);
     let offsets =

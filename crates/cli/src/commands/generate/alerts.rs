@@ -334,9 +334,16 @@ static MIRRORS: &[Alert] = &[
         name: "OttlaMirrorMissesRecords",
         severity: Severity::Critical,
         pending_for: "0m",
+        // A series that begins above 0, as after an outage, has no delta.
         expression: promql(
-            "sum by (job, mirror) (delta(%[1h])) > 0 or sum by (job, mirror) (%) > 0",
-            &[&MIRROR_LOST_OFFSETS, &MIRROR_LATE_OFFSETS],
+            "sum by (job, mirror) (%) > 0 unless sum by (job, mirror) (%) <= sum by (job, mirror) (% offset 1h) \
+             or sum by (job, mirror) (%) > 0",
+            &[
+                &MIRROR_LOST_OFFSETS,
+                &MIRROR_LOST_OFFSETS,
+                &MIRROR_LOST_OFFSETS,
+                &MIRROR_LATE_OFFSETS,
+            ],
         ),
         summary: "Mirror {{ $labels.mirror }} lacks records of its source",
         description: "The source has deleted records before they were copied, or it has records that were written or \

@@ -28,6 +28,9 @@ struct SaveArgs {
     /// Do not save the discarded records
     #[arg(long)]
     no_save: bool,
+    /// With --own-retention, also discard the records that precede the source's, if a partition must be copied again
+    #[arg(long)]
+    discard_older: bool,
     /// Show what would be discarded, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -126,6 +129,7 @@ pub(super) async fn reverse(session: Session<'_>, args: &ReverseArgs) -> Result<
 
     if args.save.confirm(session, &preview, &question)? {
         let cuts = plan.freeze(admin, &source, settings).await?;
+        args.save.check_older(&cuts)?;
         args.save.execute(session, &args.name, &cuts).await?;
     }
     Ok(Exit::Ok)
@@ -143,6 +147,7 @@ impl SaveArgs {
         if self.dry_run || (!self.yes && terminal.format() == OutputFormat::Text) {
             terminal.print(&plan.report())?;
         }
+        self.check_older(plan)?;
         if self.dry_run {
             return Ok(false);
         }
@@ -152,6 +157,10 @@ impl SaveArgs {
                 .with_hint("Pass another file to --save."));
         }
         terminal.confirm(self.yes, question).map(|()| true)
+    }
+
+    fn check_older(&self, plan: &CutPlan) -> Result<(), Failure> {
+        if self.discard_older { Ok(()) } else { plan.check_older_records_stay() }
     }
 
     async fn execute(
@@ -225,6 +234,9 @@ impl Render for CutReport {
             let action = match (it.copies_again, it.diverged_offsets()) {
                 (true, _) => "discard all, and copy again".to_owned(),
                 (false, 0) => "continue".to_owned(),
+                (false, _) if it.may_copy_again => {
+                    format!("discard from offset {}, or all if that is not local", it.diverges_at)
+                }
                 (false, _) => format!("discard from offset {}", it.diverges_at),
             };
             let numbers = [it.partition.into(), it.log_end, it.diverges_at, it.diverged_offsets()];

@@ -2,8 +2,8 @@
 
 use clap::Args;
 use ottla_admin::mirror::{
-    CheckLevel, CheckReport, Settings, alter_mirror, check_source, create_mirror, join_patterns,
-    read_definition,
+    CheckFinding, CheckLevel, CheckReport, Settings, alter_mirror, check_source, create_mirror,
+    join_patterns, read_definition,
 };
 use ottla_admin::{Exit, Failure};
 
@@ -174,7 +174,15 @@ pub(super) async fn check(session: Session<'_>, args: &CheckArgs) -> Result<Exit
     args.credentials.add_to(&mut settings, &args.source, true)?;
     let source = session.connect(&args.source, args.credentials.source_config.as_deref(), None)?;
 
-    let report = check_source(session.admin, &source, "check", &settings).await?;
+    let mut report = check_source(session.admin, &source, "check", &settings).await?;
+    if args.credentials.source_config.is_some() {
+        let detail = "not checked: whether they can read the credentials and reach the source; `create` shows that";
+        report.findings.push(CheckFinding {
+            check: "brokers",
+            level: CheckLevel::Warning,
+            detail: detail.to_owned(),
+        });
+    }
     session.terminal.print(&report)?;
     Ok(if report.details(CheckLevel::Failed).next().is_some() { Exit::Unhealthy } else { Exit::Ok })
 }

@@ -43,8 +43,8 @@ impl Render for VerifyReport {
             "partition",
             "from",
             "to",
-            "identical",
-            "compacted",
+            "identical-batches",
+            "compacted-batches",
             "not-copied",
             "result",
         ]);
@@ -68,9 +68,14 @@ impl Render for VerifyReport {
         text.table(&table);
 
         text.blank_line();
+        let older: u64 = self.partitions.iter().map(|it| it.older_on_source).sum();
+        let newer: u64 = self.partitions.iter().map(|it| it.not_copied).sum();
+        if older + newer > 0 {
+            text.line(format!("Only the source has {older} earlier and {newer} later offsets."));
+        }
         match self.partitions.iter().filter(|it| it.problem.is_some()).count() {
             0 => text.line(format!(
-                "No differences in {}.",
+                "No differences in the common offsets of {}.",
                 pluralize(self.partitions.len(), "partition")
             )),
             count => text.line(format!(

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::{Clusters, TIMEOUT, advance, ensure_records};
 use crate::feature_pairs::tiering::{TIERED, tiering_options, wait_until_remote};
 use crate::feature_pairs::{options, recover_quorum, restore_backup, stop_and_back_up};
-use crate::support::run_line;
+use crate::support::{check_failure, run_line};
 
 fn tiered_flags() -> String {
     Vec::from_iter(TIERED.split(' ').map(|it| format!("-c {it}"))).join(" ")
@@ -71,6 +71,37 @@ fn remote_segments_that_a_cut_discards_are_not_served_again() -> Result<()> {
     clusters.source.kill9()?;
     clusters.source.restart()?;
     ensure_records(&clusters.source, "t", "0:a 1:b 2:c")
+}
+
+#[test]
+fn cut_that_would_delete_older_remote_records_needs_consent_and_saves_them() -> Result<()> {
+    simulated!();
+
+    let stores = [TempDir::new("store")?, TempDir::new("store")?];
+    let Clusters { source, target } = &start_tiered(&stores)?;
+    target.ottla("mirror failover old --yes", "")?;
+    target.ottla("topic trim t --before 1 --yes", "")?;
+    source.ottla("produce t", "lost\n")?;
+    wait_until_remote(source, "t")?;
+
+    let file = source.dir().join("saved.jsonl");
+    let reverse = format!(
+        "mirror reverse back --source {} --own-retention --yes --save {}",
+        target.bootstrap(),
+        file.display()
+    );
+    check_failure(
+        "reverse",
+        &run_line(source.bootstrap(), &reverse, "")?,
+        7,
+        &["--discard-older"],
+    )?;
+    ensure_records(source, "t", "0:a 1:b 2:lost")?;
+
+    source.ottla(&format!("{reverse} --discard-older"), "")?;
+    let saved = std::fs::read_to_string(file)?;
+    ensure!(saved.contains("\"a\"") && saved.contains("\"lost\""), "{saved}");
+    Ok(())
 }
 
 #[test]

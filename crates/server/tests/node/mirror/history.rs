@@ -167,6 +167,7 @@ fn corrupt_batch_stops_the_partition_after_the_intact_ones() -> Result<()> {
 #[test]
 fn batch_larger_than_a_fetch_is_copied() -> Result<()> {
     let clusters = Clusters::with_mirrored_topic("-c max.message.bytes=30000000", "a\n")?;
+    clusters.target.ottla("topic alter t -c max.message.bytes=1000", "")?;
     let produce = "produce t -X max.request.size=30000000";
     clusters.source.ottla(produce, &("x".repeat(22 << 20) + "\n"))?;
 

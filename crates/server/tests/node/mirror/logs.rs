@@ -3,17 +3,18 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_client::{Admin, OffsetSpec};
+use bytes::Bytes;
+use ottla_client::{Admin, Consumer, ConsumerOptions, OffsetSpec};
 use ottla_codec::RecordData;
 use ottla_protocol::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::{FetchRequest, ProduceRequest};
 use ottla_record::{BatchBuilder, BatchHeader, Batches, Compression};
-use ottla_testkit::{matching_files, run_ottla_at, wait_for};
+use ottla_testkit::{matching_files, wait_for};
 use ottla_types::{Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, Timestamp};
-use serde_json::Value;
 
 use super::{TIMEOUT, client};
 
@@ -104,21 +105,34 @@ pub(super) fn stored_batches(directory: &Path) -> Result<BTreeMap<Offset, BatchH
     Ok(batches)
 }
 
-/// What a consumer with `read_committed` gets.
+/// What a consumer with `read_committed` gets without waiting for an open transaction.
 pub(super) fn committed_records(brokers: &str, topic: &str) -> Result<Records> {
-    let line = format!(
-        "consume {topic} --from-beginning --exit-at-end --json -X isolation.level=read_committed"
-    );
-    let output = retry(topic, || run_ottla_at(brokers, &Vec::from_iter(line.split(' ')), ""))?;
+    let read = async || {
+        let admin = Admin::new(client(brokers)?);
+        let mut options = ConsumerOptions::default();
+        options.read_committed = true;
+        options.max_wait = Duration::from_millis(50);
 
-    let parse = |line: &str| {
-        let json: Value = serde_json::from_str(line)?;
-        let text = |field: &str| json[field].as_str().unwrap_or_default().to_owned();
-        let position = json["partition"].as_u64().zip(json["offset"].as_u64());
+        let mut records = Records::new();
+        for partition in &admin.client().refreshed_topic(topic, false).await?.partitions {
+            let index = partition.index;
+            let end = Offset(Log::fetch(brokers, topic, index).await?.last_stable);
+            let mut consumer = Consumer::new(admin.client().clone(), options.clone());
+            consumer.assign_at(topic, index, OffsetSpec::Earliest).await?;
 
-        Ok((position.context("no offset")?, Record { key: text("key"), value: text("value") }))
+            while consumer.positions().any(|(_, _, position)| position < end) {
+                for it in consumer.poll(Duration::from_millis(100)).await? {
+                    let text = |bytes: Option<Bytes>| {
+                        String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned()
+                    };
+                    let record = Record { key: text(it.key), value: text(it.value) };
+                    records.insert((index.0.into(), it.offset.0), record);
+                }
+            }
+        }
+        Ok(records)
     };
-    output.lines().map(parse).collect()
+    retry(topic, || block_on(read()))
 }
 
 /// Sends one record to partition 0, as a producer with this id would send its first, and returns its offset.

@@ -152,7 +152,7 @@ fn reversal_saves_what_was_never_copied_and_asks_about_older_records() -> Result
     source.ottla("produce t", "lost\n")?;
     source.ottla("group reset-offsets g -t t --to-latest --yes", "")?;
     target.ottla("produce t", "c\nd\n")?;
-    target.ottla("topic trim t --before 1 --yes", "")?;
+    target.ottla("topic trim t --before 2 --yes", "")?;
     target.ottla("group reset-offsets g -t t --to-offset 4 --yes", "")?;
 
     let file = source.dir().join("saved.jsonl");
@@ -161,7 +161,7 @@ fn reversal_saves_what_was_never_copied_and_asks_about_older_records() -> Result
         target.bootstrap(),
         file.display()
     );
-    check_failure("reverse", &run_line(source.bootstrap(), &reverse, "")?, 7, &["t-0 (1)"])?;
+    check_failure("reverse", &run_line(source.bootstrap(), &reverse, "")?, 7, &["t-0 (2)"])?;
     source.ottla("produce t", "lost too\n")?;
 
     source.ottla(&format!("{reverse} --own-retention"), "")?;

@@ -1,6 +1,6 @@
 //! A registry whose `_schemas` mirrors another cluster's.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::NodeOptions;
 
 use super::{avro, start};
@@ -30,6 +30,12 @@ fn mirrored_schemas_are_read_only_and_a_failover_skips_the_ids_that_were_not_cop
 
     let own = new.register("own", &avro("Own", "int"))?;
     ensure!(own > lost, "id {own} may have been used on the source");
+
+    // The former source's registry must stop writing before anything changes.
+    clusters.source.restart()?;
+    let reverse = format!("mirror reverse back --source {} --dry-run", clusters.target.bootstrap());
+    let refused = clusters.source.ottla(&reverse, "").err().context("it was accepted")?;
+    ensure!(refused.to_string().contains("ottla schema hand-back"), "{refused}");
 
     clusters.target.kill9()?;
     clusters.target.restart()?;

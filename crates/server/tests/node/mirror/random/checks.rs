@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_client::Admin;
-use ottla_types::ProducerId;
+use ottla_types::{Offset, ProducerId};
 
 use super::cluster::Cluster;
 use super::load::ABORTED;
@@ -216,13 +216,14 @@ pub(super) fn check_replicas(cluster: &mut Cluster) -> Result<()> {
         let mut one = read(1)?;
         let mut other = read(2)?;
 
-        // Each replica deletes its segments by itself.
-        if let Some((first, second)) = one.keys().next().zip(other.keys().next()) {
-            let start = *first.max(second);
+        // Each replica deletes its segments by itself, after a trim or a copy to the store.
+        if topic == "events" || cluster.is_tiered() {
+            let first = |it: &BTreeMap<_, _>| it.keys().next().copied().unwrap_or(Offset(u64::MAX));
+            let start = first(&one).max(first(&other));
             one = one.split_off(&start);
             other = other.split_off(&start);
-            ensure!(one == other, "the replicas of {topic}-{index} differ:\n{one:?}\n{other:?}");
         }
+        ensure!(one == other, "the replicas of {topic}-{index} differ:\n{one:?}\n{other:?}");
     }
     Ok(())
 }

@@ -75,9 +75,13 @@ impl Cluster {
         self.nodes[0].dir().join("command.log")
     }
 
+    pub(super) fn is_tiered(&self) -> bool {
+        self.store.is_some()
+    }
+
     /// The arguments that make a topic tiered, if this cluster has a store.
     pub(super) fn tiering_flags(&self) -> &'static str {
-        if self.store.is_some() {
+        if self.is_tiered() {
             " -c remote.storage.enable=true -c local.retention.ms=3000"
         } else {
             ""
