@@ -33,8 +33,12 @@ pub struct CopyRules {
     pub start: Option<Timestamp>,
     /// Whether the log keeps the records that the source has deleted.
     pub has_own_retention: bool,
-    /// How long the source keeps tombstones and markers; `None` if it never removes them, or that is accepted.
+    /// How long the source keeps tombstones and markers; `None` if it never removes them.
     pub delete_retention: Option<Duration>,
+    /// Whether the copy continues although it may have missed tombstones or markers.
+    pub allows_stale: bool,
+    /// Whether the last batch may be only in remote storage.
+    pub is_tiered: bool,
 }
 
 /// The offsets of the local log.
@@ -94,6 +98,8 @@ pub struct SourceRange {
     pub end: Offset,
     /// The first offset at or after the requested timestamp, if there is one.
     pub at_timestamp: Option<Offset>,
+    /// The source's current `delete.retention.ms`, if it is known to compact the topic.
+    pub delete_retention: Option<Duration>,
 }
 
 /// A partition's part of a Fetch response.
@@ -128,7 +134,11 @@ enum Phase {
     /// Fetching the last mirrored batch again. The source's log starts at this offset.
     Verifying(Offset),
     /// That batch is gone, so its leader epoch is validated instead.
-    CheckingEpoch(Offset),
+    /// If the source has a batch that could not be compared, an equal epoch proves nothing: a restored source reuses it.
+    CheckingEpoch {
+        source_start: Offset,
+        is_conclusive: bool,
+    },
     /// Fetching from this offset, which is after the log end offset if the records in between are skipped.
     Copying(Offset),
 }
@@ -143,6 +153,10 @@ pub struct Copier {
     route: Option<(u64, Option<LeaderEpoch>)>,
     /// The source's leader epoch of the record before this offset.
     last_epoch: Option<(LeaderEpoch, Offset)>,
+    /// The offset after the last known batch, and its checksum.
+    last_batch: Option<(Offset, u32)>,
+    /// From the last [`SourceRange`]. The rules follow a change on the source only later.
+    delete_retention: Option<Duration>,
     /// Whether the stored checkpoint, if there is one, has been applied.
     is_restored: bool,
     /// Whether the source has shown the last mirrored batch since this copier was created.
@@ -170,6 +184,8 @@ impl Copier {
             log: LocalLog::default(),
             route: None,
             last_epoch: None,
+            last_batch: None,
+            delete_retention: None,
             is_restored: false,
             has_matched: false,
             is_unverified: false,
@@ -217,7 +233,7 @@ impl Copier {
         Some(match self.phase {
             Phase::Locating => SourceRequest::Range(self.rules.start),
             Phase::Verifying(_) => SourceRequest::Fetch(Offset(self.log.end.0 - 1)),
-            Phase::CheckingEpoch(_) => SourceRequest::EpochEnd(self.last_epoch?.0),
+            Phase::CheckingEpoch { .. } => SourceRequest::EpochEnd(self.last_epoch?.0),
             Phase::Copying(from) => SourceRequest::Fetch(from),
         })
     }
@@ -309,6 +325,14 @@ impl Copier {
         self.error = None;
         self.retry_at = now.after(RECHECK_INTERVAL);
         self.reset();
+    }
+
+    /// How far the partition may fall behind before a gap stops it.
+    fn stale_after(&self) -> Option<Duration> {
+        if self.rules.allows_stale {
+            return None;
+        }
+        self.rules.delete_retention.into_iter().chain(self.delete_retention).min()
     }
 
     fn has_changed_history(&self) -> bool {

@@ -85,6 +85,9 @@ pub struct Checkpoint {
     pub end: u64,
     /// A leader epoch of the source, and the offset up to which it had records.
     pub source_epoch: Option<(u32, u64)>,
+    /// The offset after a mirrored batch, and its checksum.
+    #[serde(default)]
+    pub last_batch: Option<(u64, u32)>,
     /// The source's high watermark, and when it was requested.
     pub source_end: Option<(u64, i64)>,
     /// When the source had nothing that the log lacks.

@@ -180,7 +180,11 @@ impl TopicSettings {
         let mut rules = CopyRules::default();
         rules.start = config.and_then(|it| it.start);
         rules.has_own_retention = config.is_some_and(|it| it.has_own_retention);
-        if may_compact && !config.is_some_and(|it| it.allows_stale) {
+        rules.allows_stale = config.is_some_and(|it| it.allows_stale);
+        rules.is_tiered = overrides
+            .get("remote.storage.enable")
+            .is_some_and(|it| it.eq_ignore_ascii_case("true"));
+        if may_compact {
             rules.delete_retention = Some(retention.unwrap_or(own.tombstone_retention));
         }
 

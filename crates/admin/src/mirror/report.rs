@@ -211,6 +211,10 @@ impl BrokerReports {
             requested_at: self.requested_at,
         };
         report.settings.remove("sync.request");
+        // The last sync may precede a reversal.
+        if let Some(sync) = &mut report.sync {
+            report.topics.iter().for_each(|it| drop(sync.skipped_topics.remove(&it.topic)));
+        }
         report.problems = find_problems(&report);
         report.warnings = find_warnings(&report);
         report
@@ -340,8 +344,10 @@ fn find_problems(report: &MirrorReport) -> Vec<String> {
         && sync.error.is_none()
         && sync.offsets_age_ms.unwrap_or(sync.running_ms) > OFFSETS_AGE_MAX_MS
     {
-        let reason =
-            sync.offsets_wait_for.as_ref().map(|it| format!("; they wait for the records of {it}"));
+        let reason = sync
+            .offsets_wait_for
+            .as_ref()
+            .map(|it| format!("; they wait for the records or transactions of {it}"));
         problems.push(format!(
             "the group offsets are more than a minute old{}",
             reason.unwrap_or_default()

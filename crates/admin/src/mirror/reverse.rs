@@ -109,7 +109,36 @@ impl ReversePlan {
             topic.partitions.truncate(own.partitions.len());
             topics.push((topic, link));
         }
-        Ok(Self { name: name.to_owned(), topics })
+
+        let plan = Self { name: name.to_owned(), topics };
+        let open = plan.open_transactions(admin).await?;
+        if !open.is_empty() {
+            let message = format!(
+                "these topics have open transactions on this cluster: {}",
+                abbreviate_list(&open)
+            );
+            return Err(Failure::new(Exit::Conflict, message).with_hint(
+                "Stop their producers, and wait for transaction.timeout.ms or run `ottla txn fence ID`.",
+            ));
+        }
+        Ok(plan)
+    }
+
+    /// The transactional ids with an unfinished transaction in one of the topics. After the cut, it could commit without
+    /// those records.
+    async fn open_transactions(&self, admin: &Admin) -> Result<Vec<String>, Failure> {
+        let topics = self.topics();
+        let mut open = Vec::new();
+
+        for listed in admin.list_transactions().await? {
+            if listed.state == "Ongoing" || listed.state.starts_with("Prepare") {
+                let partitions = admin.describe_transaction(&listed.id).await?.partitions;
+                if partitions.iter().any(|it| topics.binary_search(&it.topic).is_ok()) {
+                    open.push(listed.id);
+                }
+            }
+        }
+        Ok(open)
     }
 
     /// The names of the topics.
@@ -196,6 +225,9 @@ impl ReversePlan {
         .await?;
 
         self.wait_until_frozen(admin).await?;
+        for id in self.open_transactions(admin).await? {
+            admin.fence_producer(&id).await?;
+        }
         Fence::find(admin, &self.topics()).await?.lower().await?;
         self.plan_cuts(admin, source, &settings).await
     }

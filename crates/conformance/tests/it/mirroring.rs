@@ -1,6 +1,7 @@
 //! `ottla mirror` with Apache Kafka as the source. The node tests of `ottla-server` have the faults.
 
 mod applications;
+mod way_back;
 mod zookeeper;
 
 use std::time::Duration;

@@ -96,6 +96,10 @@ impl Copier {
             self.progress.first_copy_at = sent.wall;
         }
 
+        if first.is_some() {
+            self.progress.appended_at = sent.wall;
+        }
+
         let new_end = records.end().or(restart_at).unwrap_or(end);
         let skipped_to = if end < from { from } else { Offset::ZERO };
         let followed = if self.rules.has_own_retention { Offset::ZERO } else { source_start };
@@ -107,7 +111,7 @@ impl Copier {
 
     /// Returns false if the source's gap may be a tombstone or marker for a record that the log has.
     fn check_tombstones(&mut self, now: Now) -> bool {
-        let Some(retention) = self.rules.delete_retention else { return true };
+        let Some(retention) = self.stale_after() else { return true };
         if now.wall <= self.progress.complete_at().plus(retention) {
             return true;
         }
@@ -147,6 +151,7 @@ impl Copier {
 
         if let Some(last) = last {
             self.last_epoch = last.leader_epoch.map(|epoch| (epoch, end));
+            self.last_batch = Some((end, last.crc));
             self.has_seen_corruption = false;
             self.stop = None;
         }

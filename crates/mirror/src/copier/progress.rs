@@ -9,6 +9,7 @@ use crate::state::Checkpoint;
 use crate::status::{PartitionState, PartitionStatus};
 
 const CHECKPOINT_INTERVAL_MAX: Duration = Duration::from_secs(300);
+const IDLE_TIME: Duration = Duration::from_secs(5);
 /// A checkpoint may overstate the lag by this fraction of `delete.retention.ms`.
 const CHECKPOINTS_PER_RETENTION: u32 = 10;
 
@@ -21,6 +22,8 @@ pub(super) struct Progress {
     /// When the oldest of the log's records was fetched.
     pub(super) first_copy_at: WallTime,
     pub(super) lost_offsets: u64,
+    /// When the log's last batch was requested.
+    pub(super) appended_at: WallTime,
     /// An earlier value of `source_end`. Reaching it advances `caught_up_at`, even if the source is always ahead.
     target: Option<(Offset, WallTime)>,
     /// A checkpoint whose records are not committed yet.
@@ -36,6 +39,7 @@ impl Progress {
             caught_up_at: since,
             first_copy_at: since,
             lost_offsets: 0,
+            appended_at: since,
             target: None,
             candidate: None,
             stored: None,
@@ -93,6 +97,9 @@ impl Copier {
             let epoch =
                 checkpoint.source_epoch.map(|(epoch, end)| (LeaderEpoch(epoch), Offset(end)));
             self.last_epoch = self.last_epoch.or(epoch);
+
+            let last_batch = checkpoint.last_batch.map(|(end, crc)| (Offset(end), crc));
+            self.last_batch = self.last_batch.or(last_batch);
         }
 
         if !self.has_matched && checkpoint.stop.is_some() && !self.has_changed_history() {
@@ -128,11 +135,15 @@ impl Copier {
     fn is_due(&self, current: &Checkpoint, now: WallTime) -> bool {
         let Some((stored, at)) = &self.progress.stored else { return true };
         let epoch = |it: &Checkpoint| it.source_epoch.map(|(epoch, _)| epoch);
-        let interval = self.rules.delete_retention.map(|it| it / CHECKPOINTS_PER_RETENTION);
+        let interval = self.stale_after().map(|it| it / CHECKPOINTS_PER_RETENTION);
         let interval =
             interval.map_or(CHECKPOINT_INTERVAL_MAX, |it| it.min(CHECKPOINT_INTERVAL_MAX));
 
+        // The last batch of an idle partition is about to leave the disk.
+        let is_idle = self.progress.appended_at.plus(IDLE_TIME) <= now;
+
         stored.stop != current.stop
+            || (self.rules.is_tiered && is_idle && stored.last_batch != current.last_batch)
             || epoch(stored) != epoch(current)
             || stored.lost_offsets != current.lost_offsets
             || stored.source_end.is_some() != current.source_end.is_some()
@@ -145,6 +156,7 @@ impl Copier {
         Checkpoint {
             end: self.log.end.0,
             source_epoch: self.last_epoch.map(|(epoch, end)| (epoch.0, end.0)),
+            last_batch: self.last_batch.map(|(end, crc)| (end.0, crc)),
             source_end: progress.source_end.map(|(end, at)| (end.0, at.as_millis())),
             caught_up_at_ms: progress.caught_up_at.as_millis(),
             first_copy_at_ms: progress.first_copy_at.as_millis(),
@@ -176,7 +188,7 @@ impl Copier {
         status.lost_offsets = progress.lost_offsets;
 
         let stale_at =
-            self.rules.delete_retention.map(|it| (age_ms(progress.complete_at()), it.as_millis()));
+            self.stale_after().map(|it| (age_ms(progress.complete_at()), it.as_millis()));
         status.stale_percent = stale_at.map(|(age, limit)| {
             u64::try_from(u128::from(age) * 100 / limit.max(1)).unwrap_or(u64::MAX)
         });

@@ -66,7 +66,7 @@ impl Model {
                 let range = SourceRange {
                     start: self.source.start,
                     end: self.source.end,
-                    at_timestamp: None,
+                    ..SourceRange::default()
                 };
                 let log = LocalLog::new(self.mirror.start, self.mirror.end);
                 self.copier.on_range(log, range, self.now);

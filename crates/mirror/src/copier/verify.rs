@@ -1,6 +1,6 @@
 //! Verifies that the source's log still continues the mirrored one.
 
-use ottla_record::Batch;
+use ottla_record::{Batch, BatchHeader};
 use ottla_types::{LeaderEpoch, Now, Offset};
 
 use super::{Copier, GRACE_PERIOD, LocalLog, Phase, RECHECK_INTERVAL, SourceRange};
@@ -17,6 +17,8 @@ impl Copier {
         self.log = log;
         self.progress.source_end = Some((source.end, sent.wall));
         self.last_epoch.take_if(|(_, offset)| log.end < *offset);
+        self.last_batch.take_if(|(offset, _)| log.end != *offset);
+        self.delete_retention = source.delete_retention;
 
         if source.end < log.end {
             return self.on_shorter_source(source.end, sent);
@@ -30,7 +32,7 @@ impl Copier {
         } else if log.has_records() && source.start < log.end {
             self.phase = Phase::Verifying(source.start);
         } else {
-            self.on_last_batch_gone(source.start, sent);
+            self.on_last_batch_gone(source.start, true, sent);
         }
     }
 
@@ -64,13 +66,18 @@ impl Copier {
             _ if end <= header.base_offset => Comparison::Inconclusive,
             _ if end < header.next_offset() => Comparison::Different,
             Some(local) => compare_batches(local, first),
-            None => Comparison::Inconclusive,
+            None if !self.is_restored && self.last_batch.is_none() => {
+                self.wait_for_checkpoint(now.mono);
+                return false;
+            }
+            None => self.compare_checksum(&header),
         };
 
         match comparison {
             Comparison::Identical | Comparison::Compacted => {
                 fetched.batches.remove(0);
                 self.last_epoch = header.leader_epoch.map(|epoch| (epoch, end));
+                self.last_batch = Some((end, last_local.map_or(header.crc, |it| it.header().crc)));
                 self.has_matched = true;
                 self.is_unverified = false;
                 self.stop.take_if(|it| it.reason.is_changed_history());
@@ -81,12 +88,30 @@ impl Copier {
                 let detail = format!("the source has another batch at offset {}", end.0 - 1);
                 self.halt(StopReason::Diverged, detail, now.mono);
             }
-            Comparison::Inconclusive => self.on_last_batch_gone(source_start, now),
+            Comparison::Inconclusive => {
+                let is_conclusive = last_local.is_some() || end <= header.base_offset;
+                self.on_last_batch_gone(source_start, is_conclusive, now);
+            }
         }
         false
     }
 
-    fn on_last_batch_gone(&mut self, source_start: Offset, now: Now) {
+    /// Compares the source's batch with a mirrored one that is only in remote storage.
+    fn compare_checksum(&self, source: &BatchHeader) -> Comparison {
+        // Compaction changes the checksum of a batch from which it removes a record, or in which it finds a tombstone.
+        let is_whole = u64::from(source.record_count)
+            == source.next_offset().since(source.base_offset)
+            && !source.attributes.has_delete_horizon();
+
+        match self.last_batch {
+            Some((end, _)) if end != source.next_offset() => Comparison::Inconclusive,
+            Some((_, crc)) if crc == source.crc => Comparison::Identical,
+            Some(_) if is_whole => Comparison::Different,
+            _ => Comparison::Inconclusive,
+        }
+    }
+
+    fn on_last_batch_gone(&mut self, source_start: Offset, is_conclusive: bool, now: Now) {
         if self.has_changed_history() {
             self.retry_at = now.mono.after(RECHECK_INTERVAL);
             self.reset();
@@ -94,7 +119,7 @@ impl Copier {
             // An earlier leader may have stopped the partition, or recorded an epoch.
             self.wait_for_checkpoint(now.mono);
         } else if self.last_epoch.is_some() {
-            self.phase = Phase::CheckingEpoch(source_start);
+            self.phase = Phase::CheckingEpoch { source_start, is_conclusive };
         } else {
             self.continue_at(source_start, false, now);
         }
@@ -103,7 +128,7 @@ impl Copier {
     /// Handles the largest epoch up to the requested one that the source has, and its end offset. It is `None` if the
     /// source does not know or cannot say.
     pub fn on_epoch_end(&mut self, found: Option<(LeaderEpoch, Offset)>, now: Now) {
-        let (Phase::CheckingEpoch(source_start), Some((epoch, known_to))) =
+        let (Phase::CheckingEpoch { source_start, is_conclusive }, Some((epoch, known_to))) =
             (self.phase, self.last_epoch)
         else {
             return;
@@ -121,7 +146,8 @@ impl Copier {
             return self.halt(StopReason::Diverged, detail, now.mono);
         }
 
-        let is_verified = found.is_some_and(|(_, epoch_end)| self.log.end <= epoch_end);
+        let is_verified =
+            is_conclusive && found.is_some_and(|(_, epoch_end)| self.log.end <= epoch_end);
         self.continue_at(source_start, is_verified, now);
     }
 

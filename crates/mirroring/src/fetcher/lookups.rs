@@ -1,15 +1,17 @@
 //! Asks the source's leader for its offsets and leader epochs, for many partitions at once.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
-use ottla_client::{BrokerError, ClientError};
+use ottla_client::{BrokerError, ClientError, ResourceType};
 use ottla_codec::Str;
 use ottla_mirror::{LocalLog, SourceRange};
+use ottla_protocol::describe_configs_request::DescribeConfigsResource;
 use ottla_protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_protocol::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use ottla_protocol::{ListOffsetsRequest, OffsetForLeaderEpochRequest};
+use ottla_protocol::{DescribeConfigsRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest};
 use ottla_types::{ErrorCode, LeaderEpoch, Offset, Timestamp};
 
 use super::wire::source_offset;
@@ -19,6 +21,9 @@ use crate::context::{API_TIMEOUT, Error, error_text};
 /// Special ListOffsets timestamps. The earliest offset includes tiered storage.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
+
+const POLICY: &str = "cleanup.policy";
+const DELETE_RETENTION: &str = "delete.retention.ms";
 
 /// The results of one ListOffsets request, by slot. A lookup by time may find no offset.
 struct ListedOffsets(HashMap<usize, Result<Option<Offset>, String>>);
@@ -59,6 +64,8 @@ impl Fetcher {
         let starts = self.list_offsets(source, &all_at(EARLIEST)).await?;
         let ends = self.list_offsets(source, &all_at(LATEST)).await?;
         let at_times = self.list_offsets(source, &by_time).await?;
+        let copied = requested.iter().map(|(slot, _)| *slot).filter(|slot| !is_new(*slot));
+        let retentions = self.delete_retentions(source, &Vec::from_iter(copied)).await?;
 
         for &(slot, _) in requested {
             let read = || {
@@ -70,6 +77,8 @@ impl Fetcher {
                 }
 
                 let partition = self.partition(slot);
+                range.delete_retention =
+                    retentions.get(partition.replica.topic().as_str()).copied();
                 let log = partition
                     .replica
                     .mirror_log_state(partition.epoch)
@@ -90,6 +99,45 @@ impl Fetcher {
         // An incremental response would omit what the source has already reported.
         self.session.restart();
         Ok(())
+    }
+
+    /// The `delete.retention.ms` of the compacted topics among these slots. The configs may have changed during a pause or
+    /// an outage, and must be known before a gap is accepted. A topic whose configs are hidden is missing.
+    async fn delete_retentions(
+        &self,
+        source: &SourceConnection,
+        slots: &[usize],
+    ) -> Result<HashMap<String, Duration>, Error> {
+        let mut topics =
+            Vec::from_iter(slots.iter().map(|it| self.partition(*it).replica.topic().as_str()));
+        topics.dedup();
+        if topics.is_empty() {
+            return Ok(HashMap::new());
+        }
+
+        let resources = topics.iter().map(|topic| DescribeConfigsResource {
+            resource_type: ResourceType::Topic.code(),
+            resource_name: Str::from(*topic),
+            configuration_keys: Some([POLICY, DELETE_RETENTION].map(Str::from_static).into()),
+        });
+        let request =
+            DescribeConfigsRequest { resources: resources.collect(), ..Default::default() };
+        let results = match source.connection.send(&request).await {
+            Ok(response) => response.results,
+            Err(ClientError::Unsupported { .. }) => Vec::new(),
+            Err(error) => return Err(error.into()),
+        };
+
+        let retentions = results.iter().filter_map(|result| {
+            let value =
+                |key: &str| result.configs.iter().find(|it| it.name == key)?.value.as_deref();
+            let retention = Duration::from_millis(value(DELETE_RETENTION)?.trim().parse().ok()?);
+
+            value(POLICY)?
+                .contains("compact")
+                .then(|| (result.resource_name.to_string(), retention))
+        });
+        Ok(retentions.collect())
     }
 
     async fn list_offsets(

@@ -83,7 +83,7 @@ impl Syncer {
         for (name, end) in ends {
             match end {
                 Ok(end) => drop(snapshot.ends.insert(name, end)),
-                Err(_) if statuses.get(&name).is_some_and(|it| to_range(it).is_halted) => {}
+                Err(_) if statuses.get(&name).is_some_and(|it| to_range(it, local).is_halted) => {}
                 Err(error) => {
                     return Err(format!(
                         "group offsets wait for the end of {}-{}: {error}",
@@ -110,13 +110,14 @@ impl Syncer {
             } else {
                 self.partition_statuses(&target).await
             };
+            let local = self.local_topics();
             let ranges: BTreeMap<PartitionName, _> =
-                statuses.iter().map(|(name, it)| (name.clone(), to_range(it))).collect();
+                statuses.iter().map(|(name, it)| (name.clone(), to_range(it, &local))).collect();
 
-            self.commits.discard_outdated(&self.local_topics());
+            self.commits.discard_outdated(&local);
             if let Some(mut snapshot) = self.commits.snapshots.take_ready(&ranges) {
                 let is_skipped = |it: &&PartitionStatus| {
-                    matches!(it.state, PartitionState::Stopped | PartitionState::Paused)
+                    it.state != PartitionState::Promoted && to_range(it, &local).is_halted
                 };
                 self.report.status.partitions_not_awaited =
                     statuses.values().filter(is_skipped).count() as u64;
@@ -198,7 +199,7 @@ impl Syncer {
     }
 }
 
-fn to_range(status: &PartitionStatus) -> MirroredRange {
+fn to_range(status: &PartitionStatus, local: &LocalTopics) -> MirroredRange {
     let mut range = MirroredRange::default();
     range.start = Offset(status.log_start);
     range.last_stable = Offset(status.last_stable);
@@ -206,8 +207,10 @@ fn to_range(status: &PartitionStatus) -> MirroredRange {
 
     range.is_detached = status.state == PartitionState::Promoted
         || status.stop_reason.is_some_and(|it| it.is_changed_history());
-    range.is_halted = range.is_detached
-        || matches!(status.state, PartitionState::Stopped | PartitionState::Paused);
+
+    // Partitions also report a pause of the whole mirror, during which offsets must wait for all of them.
+    let is_paused = local.get(&status.topic).is_some_and(|it| it.mirror.is_paused);
+    range.is_halted = range.is_detached || is_paused || status.state == PartitionState::Stopped;
     range
 }
 

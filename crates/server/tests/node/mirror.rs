@@ -3,6 +3,7 @@
 mod applications;
 mod crossings;
 mod history;
+mod hostile;
 mod logs;
 mod monitoring;
 mod promotion;

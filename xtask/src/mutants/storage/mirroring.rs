@@ -84,4 +84,13 @@ pub(super) const MUTANTS: &[StorageMutant] = &[
             "pipeline_skips_no_record_after_a_failover_within_a_transaction",
         ),
     },
+    StorageMutant {
+        name: "group offsets do not wait while the whole mirror is paused",
+        switches: &[SwitchableMutation {
+            file: "mirroring/src/sync/commits.rs",
+            find: "range.is_detached || is_paused",
+            replace: "$found || ($on && status.state == PartitionState::Paused)",
+        }],
+        detector: Detector::Scenario("pause_of_the_whole_mirror_releases_no_offsets"),
+    },
 ];

@@ -18,6 +18,9 @@ use crate::output::{Render, Text, format_or_dash};
 use crate::table::Table;
 use crate::units::parse_seconds;
 
+/// Offsets are normally copied every 3 s.
+const OFFSETS_LATE_MS: u64 = 10_000;
+
 /// Arguments of `ottla mirror status`.
 #[derive(Debug, Args)]
 pub(crate) struct StatusArgs {
@@ -139,6 +142,11 @@ fn describe_sync(text: &mut Text, sync: &SyncStatus, copies_acls: bool) {
     };
 
     let offsets = match (sync.offsets_age_ms, &sync.offsets_wait_for) {
+        (Some(age @ OFFSETS_LATE_MS..), Some(partition)) => format!(
+            "{}, as of {} ago{moved}; newer ones wait for the records or transactions of {partition}",
+            pluralize(count(GroupState::Synced), "group"),
+            format_seconds(age / 1000)
+        ),
         (Some(age), _) => format!(
             "{}, as of {} ago{moved}",
             pluralize(count(GroupState::Synced), "group"),

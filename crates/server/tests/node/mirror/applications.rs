@@ -8,12 +8,13 @@ use ottla_client::{
     ConsumerOptions, GroupConsumer, GroupOptions, OffsetSpec, OutgoingRecord, Producer,
     ProducerOptions,
 };
-use ottla_testkit::wait_until;
+use ottla_testkit::{Signal, wait_until};
 use tokio::runtime::Runtime;
 use tokio::time::{Interval, MissedTickBehavior};
 
 use super::logs::committed_records;
 use super::{Clusters, TIMEOUT, advance, client};
+use crate::feature_pairs::isolation::begin_transaction;
 
 pub(super) const TOPICS: [&str; 3] = ["in", "mid", "out"];
 
@@ -102,6 +103,28 @@ pub(super) fn finish(brokers: &str) -> Result<()> {
     let _running = start(brokers, Duration::from_millis(1))?;
     wait_until("the pipeline", TIMEOUT, || missing().is_ok_and(|it| it.is_empty()))
         .with_context(|| format!("skipped records: {:?}", missing()))
+}
+
+#[test]
+fn pause_of_the_whole_mirror_releases_no_offsets() -> Result<()> {
+    simulated!(only);
+
+    let mut clusters = Clusters::with_mirrored_topic("", "a\n")?;
+    let runtime = Runtime::new()?;
+    let _open = runtime.block_on(begin_transaction(&clusters.source, "t"))?;
+    advance(Duration::from_secs(1));
+    clusters.source.ottla("group reset-offsets g -t t --to-offset 1 --yes", "")?;
+
+    // The source is slow, so the pause begins during a sync.
+    advance(Duration::from_secs(7));
+    clusters.source.process()?.signal(Signal::STOP)?;
+    advance(Duration::from_secs(4));
+    clusters.target.ottla("mirror pause old", "")?;
+    clusters.source.process()?.signal(Signal::CONT)?;
+
+    advance(Duration::from_secs(5));
+    ensure!(!clusters.target.ottla("group list --json", "")?.contains("\"g\""));
+    Ok(())
 }
 
 #[test]

@@ -125,6 +125,35 @@ fn tiered_mirror_follows_a_recreated_topic_after_a_resync() -> Result<()> {
 }
 
 #[test]
+fn mirror_without_local_records_notices_a_source_that_was_restored() -> Result<()> {
+    simulated!(only);
+
+    let store = TempDir::new("store")?;
+    let mut clusters = Clusters::start_with(options(""), tiering_options(&store, ""))?;
+    clusters.source.ottla("produce t", "a\n")?;
+    clusters.create_mirror(&format!("-t t {}", tiered_flags()))?;
+
+    let backup = stop_and_back_up(&mut clusters.source)?;
+    clusters.source.restart()?;
+    clusters.source.ottla("produce t", "b\n")?;
+    clusters.catch_up()?;
+    wait_until_remote(&clusters.target, "t")?;
+    advance(Duration::from_secs(10));
+    clusters.target.kill9()?;
+
+    // The source uses the same leader epoch for other records.
+    clusters.source.stop()?;
+    restore_backup(&backup, &clusters.source.data_dir())?;
+    clusters.source.restart()?;
+    clusters.source.ottla("produce t", "c\n")?;
+    clusters.source.ottla("produce t", "d\n")?;
+
+    clusters.target.restart()?;
+    clusters.wait_for_stop("diverged")?;
+    ensure_records(&clusters.target, "t", "0:a 1:b")
+}
+
+#[test]
 fn target_that_is_restored_from_a_backup_copies_the_rest_again() -> Result<()> {
     simulated!();
 

@@ -144,6 +144,23 @@ fn missed_tombstone_makes_the_partition_stale() -> Result<()> {
 }
 
 #[test]
+fn tombstone_that_is_missed_because_of_a_changed_config_makes_the_partition_stale() -> Result<()> {
+    simulated!(only);
+
+    let clusters =
+        Clusters::with_mirrored_topic("-c segment.ms=100 -c min.cleanable.dirty.ratio=0", "a\n")?;
+    clusters.target.ottla("mirror pause old", "")?;
+    clusters
+        .source
+        .ottla("topic alter t -c cleanup.policy=compact -c delete.retention.ms=2000", "")?;
+    clusters.source.ottla("produce t -k key --null", "\n")?;
+    compact_away(&clusters.source)?;
+
+    clusters.target.ottla("mirror resume old", "")?;
+    clusters.wait_for_stop("stale")
+}
+
+#[test]
 fn corrupt_batch_stops_the_partition_after_the_intact_ones() -> Result<()> {
     simulated!();
 

@@ -64,7 +64,12 @@ fn open_transaction_prevents_a_promotion_and_is_aborted_by_a_failover() -> Resul
     runtime.block_on(same_id.commit())?;
     wait_until("the commit", TIMEOUT, || {
         ensure_records(&clusters.target, "t", "0:first 3:a").is_ok()
-    })
+    })?;
+
+    // It could still commit its records in other topics.
+    let reverse = format!("mirror reverse back --source {} --yes", clusters.target.bootstrap());
+    let refused = run_line(clusters.source.bootstrap(), &reverse, "")?;
+    check_failure("reverse", &refused, 7, &["open transactions"])
 }
 
 #[test]
