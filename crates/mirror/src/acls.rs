@@ -79,9 +79,17 @@ pub fn plan_acls(
         acl.resource_type == ResourceType::Topic
             && scope.promoted_topics.contains(&acl.resource_name)
     }));
+    let allows_writer = |acl: &&Acl| {
+        acl.resource_type == ResourceType::TransactionalId
+            && acl.permission == Permission::Allow
+            && includes(&promoted_writers, &acl.principal)
+    };
+    let promoted_ids = owned.iter().filter(allows_writer).map(|acl| acl.resource_name.as_str());
+    let promoted_ids = BTreeSet::from_iter(promoted_ids);
+
     let mut idle = BTreeSet::new();
     for acl in owned.difference(&wanted) {
-        match ownership(acl, scope, &promoted_writers) {
+        match ownership(acl, scope, &promoted_ids) {
             Ownership::Released => plan.release.push(acl.clone()),
             Ownership::Abandoned => plan.remove(acl),
             Ownership::Kept => drop(idle.insert(acl.clone())),
@@ -135,7 +143,7 @@ enum Ownership {
 }
 
 /// Only positive evidence releases an ACL, because a list of the source's groups may be incomplete.
-fn ownership(acl: &Acl, scope: &AclScope, promoted_writers: &BTreeSet<Principal>) -> Ownership {
+fn ownership(acl: &Acl, scope: &AclScope, promoted_ids: &BTreeSet<&str>) -> Ownership {
     let name = &acl.resource_name;
 
     match acl.resource_type {
@@ -150,7 +158,7 @@ fn ownership(acl: &Acl, scope: &AclScope, promoted_writers: &BTreeSet<Principal>
         {
             Ownership::Released
         }
-        ResourceType::TransactionalId if promoted_writers.contains(&acl.principal) => {
+        ResourceType::TransactionalId if promoted_ids.contains(name.as_str()) => {
             Ownership::Released
         }
         ResourceType::Topic | ResourceType::Group | ResourceType::TransactionalId => {
@@ -159,6 +167,12 @@ fn ownership(acl: &Acl, scope: &AclScope, promoted_writers: &BTreeSet<Principal>
         // A mirror never adds these, whatever its state says.
         _ => Ownership::Released,
     }
+}
+
+/// Whether an ACL for `principal` applies to one of `principals`.
+fn includes(principals: &BTreeSet<Principal>, principal: &Principal) -> bool {
+    principals.contains(principal)
+        || principals.iter().any(|it| it.is_everyone() || principal.is_everyone())
 }
 
 /// The principals that these ACLs allow to write.
@@ -173,10 +187,6 @@ fn wanted_acls(source: &[Acl], scope: &AclScope) -> BTreeSet<Acl> {
 
     // Nothing else links a transactional id to a topic.
     let writers = writers(wanted.iter());
-    let may_write = |acl: &Acl| {
-        writers.contains(&acl.principal)
-            || writers.iter().any(|it| it.is_everyone() || acl.principal.is_everyone())
-    };
 
     let is_named = |acl: &&Acl| {
         acl.resource_type == ResourceType::TransactionalId
@@ -187,7 +197,7 @@ fn wanted_acls(source: &[Acl], scope: &AclScope) -> BTreeSet<Acl> {
     ids.extend(source.iter().filter(is_named).map(|acl| acl.resource_name.clone()));
 
     let mut on_ids = narrow(source, ResourceType::TransactionalId, &ids);
-    on_ids.retain(|acl| acl.permission == Permission::Deny || may_write(acl));
+    on_ids.retain(|acl| acl.permission == Permission::Deny || includes(&writers, &acl.principal));
     let allowed = on_ids.iter().filter(|acl| acl.permission == Permission::Allow);
     let allowed = BTreeSet::from_iter(allowed.map(|acl| acl.resource_name.clone()));
 
@@ -342,5 +352,17 @@ mod tests {
             ..AclPlan::default()
         };
         assert_eq!(plan_acls(&source, &owned, &owned, &scope), expected);
+    }
+
+    #[test]
+    fn transactional_id_of_a_promoted_topic_is_released_with_its_denies() {
+        let id = |user| allow(user, Operation::Write, ResourceType::TransactionalId, "shop-1");
+        let owned = BTreeSet::from([id("app"), deny(id("intern"))]);
+        let mut target = owned.clone();
+        target.insert(topic("*", Operation::Write, "t"));
+
+        let scope = AclScope { promoted_topics: ["t".to_owned()].into(), ..AclScope::default() };
+        let expected = AclPlan { release: Vec::from_iter(owned.clone()), ..AclPlan::default() };
+        assert_eq!(plan_acls(&[], &target, &owned, &scope), expected);
     }
 }

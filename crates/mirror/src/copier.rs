@@ -157,6 +157,8 @@ pub struct Copier {
     last_batch: Option<(Offset, u32)>,
     /// From the last [`SourceRange`]. The rules follow a change on the source only later.
     delete_retention: Option<Duration>,
+    /// An earlier `delete.retention.ms` that the lag has exceeded. Raising the config brings no tombstone back.
+    exceeded_retention: Option<Duration>,
     /// Whether the stored checkpoint, if there is one, has been applied.
     is_restored: bool,
     /// Whether the source has shown the last mirrored batch since this copier was created.
@@ -186,6 +188,7 @@ impl Copier {
             last_epoch: None,
             last_batch: None,
             delete_retention: None,
+            exceeded_retention: None,
             is_restored: false,
             has_matched: false,
             is_unverified: false,
@@ -329,10 +332,19 @@ impl Copier {
 
     /// How far the partition may fall behind before a gap stops it.
     fn stale_after(&self) -> Option<Duration> {
-        if self.rules.allows_stale {
-            return None;
-        }
-        self.rules.delete_retention.into_iter().chain(self.delete_retention).min()
+        if self.rules.allows_stale { None } else { self.shortest_retention() }
+    }
+
+    fn shortest_retention(&self) -> Option<Duration> {
+        let all = [self.rules.delete_retention, self.delete_retention, self.exceeded_retention];
+        all.into_iter().flatten().min()
+    }
+
+    /// Remembers the shortest retention for as long as the lag exceeds it.
+    fn note_exceeded_retention(&mut self, now: WallTime) {
+        let complete_at = self.progress.complete_at();
+        self.exceeded_retention =
+            self.shortest_retention().filter(|it| complete_at.plus(*it) < now);
     }
 
     fn has_changed_history(&self) -> bool {

@@ -86,7 +86,6 @@ pub struct Checkpoint {
     /// A leader epoch of the source, and the offset up to which it had records.
     pub source_epoch: Option<(u32, u64)>,
     /// The offset after a mirrored batch, and its checksum.
-    #[serde(default)]
     pub last_batch: Option<(u64, u32)>,
     /// The source's high watermark, and when it was requested.
     pub source_end: Option<(u64, i64)>,
@@ -94,6 +93,8 @@ pub struct Checkpoint {
     pub caught_up_at_ms: i64,
     /// When the oldest of the log's records was fetched.
     pub first_copy_at_ms: i64,
+    /// The source's `delete.retention.ms`, if it may compact the partition.
+    pub delete_retention_ms: Option<u64>,
     /// The number of offsets that the source deleted before they were copied.
     pub lost_offsets: u64,
     /// Set if the source has changed its history.

@@ -14,7 +14,7 @@ use ottla_mirror::{AbortedRange, PartitionState, PartitionStatus, StopReason};
 use ottla_types::{Offset, TopicId, WallTime};
 use serde::Serialize;
 
-pub use self::save::RecordSink;
+pub use self::save::{RecordSink, UNDECIDED_HEADER};
 use super::compare::LogPair;
 use super::concurrently;
 use super::report::{MirrorReport, TopicReport, partition_name};
@@ -72,8 +72,10 @@ pub struct CutReport {
     pub partitions: Vec<PartitionCut>,
     /// The number of saved records.
     pub saved_records: u64,
-    /// The number of records that were not saved, because their transaction was aborted or undecided.
-    pub uncommitted_records: u64,
+    /// The number of records that were not saved, because their transaction was aborted.
+    pub aborted_records: u64,
+    /// The number of saved records whose transaction has no marker. Its coordinator may have committed it.
+    pub undecided_records: u64,
     /// The file that has them.
     pub file: Option<String>,
     /// Whether nothing was changed.
@@ -123,6 +125,7 @@ impl PartitionCut {
             log_start: offsets.start.0,
             log_end: offsets.end.0,
             copies_again: true,
+            saves_before: offsets.end.0,
             ..Self::default()
         }
     }
@@ -134,7 +137,7 @@ impl PartitionCut {
 
     /// The number of offsets that precede the source's log.
     pub(super) fn older_offsets(&self) -> u64 {
-        self.saves_before.min(self.diverges_at).saturating_sub(self.log_start)
+        self.saves_before.min(self.log_end).saturating_sub(self.log_start)
     }
 
     pub(super) fn describe_older(&self) -> String {

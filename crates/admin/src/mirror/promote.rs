@@ -73,6 +73,7 @@ pub async fn promote(
 ) -> Result<PromotionReport, Failure> {
     let name = report.name.clone();
     let mut warnings = Vec::new();
+    let mut promoted = Vec::new();
 
     for round in 0..ROUNDS_MAX {
         // The source may have topics that the mirror has not found yet.
@@ -83,7 +84,8 @@ pub async fn promote(
             break;
         }
 
-        let converged = prepare(admin, &report, &topics, options, reporter).await?;
+        let converged = prepare(admin, &report, &topics, options, reporter).await;
+        let converged = converged.map_err(|failure| after_promotion_of(&promoted, failure))?;
         warnings = promotion_warnings(&converged);
 
         // A topic that was found meanwhile gets its fence or hold in the next round.
@@ -97,9 +99,23 @@ pub async fn promote(
             definition::set(admin, &name, "closed", Some("true")).await?;
         }
         report = fetch_promoted(admin, &converged, &ready).await?;
+        promoted.extend(ready);
     }
 
     summarize(&report, &options.topics, false, None, warnings)
+}
+
+fn after_promotion_of(topics: &[String], failure: Failure) -> Failure {
+    if topics.is_empty() {
+        return failure;
+    }
+
+    let message = format!(
+        "promoted {}, but of the topics that were found meanwhile, {}",
+        abbreviate_list(topics),
+        failure.message
+    );
+    Failure { exit: Exit::PartialFailure, message, ..failure }
 }
 
 /// Holds and fences the producers, and waits for the source. Undoes both if that fails.

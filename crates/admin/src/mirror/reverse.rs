@@ -111,7 +111,12 @@ impl ReversePlan {
         }
 
         let plan = Self { name: name.to_owned(), topics };
-        let open = plan.open_transactions(admin).await?;
+        plan.check_no_transactions(admin).await?;
+        Ok(plan)
+    }
+
+    async fn check_no_transactions(&self, admin: &Admin) -> Result<(), Failure> {
+        let open = self.open_transactions(admin).await?;
         if !open.is_empty() {
             let message = format!(
                 "these topics have open transactions on this cluster: {}",
@@ -121,7 +126,7 @@ impl ReversePlan {
                 "Stop their producers, and wait for transaction.timeout.ms or run `ottla txn fence ID`.",
             ));
         }
-        Ok(plan)
+        Ok(())
     }
 
     /// The transactional ids with an unfinished transaction in one of the topics. After the cut, it could commit without
@@ -197,6 +202,8 @@ impl ReversePlan {
         source: &Admin,
         mut settings: Settings,
     ) -> Result<CutPlan, Failure> {
+        self.check_no_transactions(admin).await?;
+
         let current = list_definitions(admin).await?.remove(&self.name);
         if let Some(current) = &current {
             if settings.get("cluster.id").and_then(Option::as_ref)

@@ -111,21 +111,23 @@ impl Copier {
 
     /// Returns false if the source's gap may be a tombstone or marker for a record that the log has.
     fn check_tombstones(&mut self, now: Now) -> bool {
+        // The checkpoint has the time of the last complete copy, and the retention that was in force then.
+        if !self.is_restored && !self.rules.allows_stale {
+            self.wait_for_checkpoint(now.mono);
+            return false;
+        }
+
         let Some(retention) = self.stale_after() else { return true };
         if now.wall <= self.progress.complete_at().plus(retention) {
             return true;
         }
 
-        if self.is_restored {
-            let detail = format!(
-                "the source has compacted records that were not copied within its delete.retention.ms of {} ms, so \
-                 tombstones or transaction markers may be missing",
-                retention.as_millis()
-            );
-            self.halt(StopReason::Stale, detail, now.mono);
-        } else {
-            self.wait_for_checkpoint(now.mono);
-        }
+        let detail = format!(
+            "the source has compacted records that were not copied within its delete.retention.ms of {} ms, so \
+             tombstones or transaction markers may be missing",
+            retention.as_millis()
+        );
+        self.halt(StopReason::Stale, detail, now.mono);
         false
     }
 

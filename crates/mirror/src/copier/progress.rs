@@ -102,6 +102,10 @@ impl Copier {
             self.last_batch = self.last_batch.or(last_batch);
         }
 
+        let stored_retention = checkpoint.delete_retention_ms.map(Duration::from_millis);
+        self.exceeded_retention = self.exceeded_retention.into_iter().chain(stored_retention).min();
+        self.note_exceeded_retention(now);
+
         if !self.has_matched && checkpoint.stop.is_some() && !self.has_changed_history() {
             self.stop.clone_from(&checkpoint.stop);
             self.reset();
@@ -117,6 +121,7 @@ impl Copier {
             return None;
         }
 
+        self.note_exceeded_retention(now);
         let mut current = self.checkpoint();
         if !knows_log {
             current.end = high_watermark.0;
@@ -145,6 +150,7 @@ impl Copier {
         stored.stop != current.stop
             || (self.rules.is_tiered && is_idle && stored.last_batch != current.last_batch)
             || epoch(stored) != epoch(current)
+            || stored.delete_retention_ms != current.delete_retention_ms
             || stored.lost_offsets != current.lost_offsets
             || stored.source_end.is_some() != current.source_end.is_some()
             || (stored != current && at.plus(interval) <= now)
@@ -160,6 +166,9 @@ impl Copier {
             source_end: progress.source_end.map(|(end, at)| (end.0, at.as_millis())),
             caught_up_at_ms: progress.caught_up_at.as_millis(),
             first_copy_at_ms: progress.first_copy_at.as_millis(),
+            delete_retention_ms: self
+                .shortest_retention()
+                .and_then(|it| it.as_millis().try_into().ok()),
             lost_offsets: progress.lost_offsets,
             stop: self.stop.clone().filter(|it| it.reason.is_changed_history()),
         }

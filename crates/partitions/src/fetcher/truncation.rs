@@ -10,6 +10,7 @@ use ottla_protocol::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 use ottla_protocol::list_offsets_response::ListOffsetsPartitionResponse;
+use ottla_record::BatchHeader;
 use ottla_replica::{EpochEnd, Position};
 use ottla_sys::blocking::on_blocking_thread;
 use ottla_types::{ErrorCode, LeaderEpoch, Offset};
@@ -57,6 +58,12 @@ impl<S: Storage> FetcherTask<S> {
         self.truncate_logs(truncations.collect()).await;
         let mut appended = Vec::new();
         for (partition, sent, first, fetched) in to_restart {
+            // A mirror that has missed a cut restarts before the response, which would then leave a gap.
+            let base = BatchHeader::parse(&fetched.records).map(|header| header.base_offset);
+            if first < sent.offset && !base.is_ok_and(|base| base <= first) {
+                continue;
+            }
+
             let at = Position { offset: first, ..sent };
             if let FetchOutcome::Appended = self.append(&partition, &at, fetched, gap_epochs) {
                 appended.push(partition);

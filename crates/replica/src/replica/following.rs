@@ -26,7 +26,8 @@ pub enum FollowError {
     Moved,
     /// The log must be restarted at this offset with [`Replica::truncate_fully_and_start_at`] before the response can
     /// be appended. Either the first batch begins below the local or the leader's log start offset, or the leader has
-    /// deleted all records that this log has.
+    /// deleted all records that this log has. If the offset is before the first batch, a mirror has missed a cut, and the
+    /// response must be discarded.
     Begins(Offset),
     /// The log rejected the records. If they were corrupt or the disk was full, a later fetch may succeed.
     Refused(AppendError),

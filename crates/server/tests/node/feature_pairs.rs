@@ -37,7 +37,7 @@ pub(crate) fn options(settings: &str) -> NodeOptions {
 }
 
 /// Starts controller 1, and brokers with ids from 11.
-fn start_cluster(brokers: usize, options: &NodeOptions) -> Result<(Node, NodeSet)> {
+pub(crate) fn start_cluster(brokers: usize, options: &NodeOptions) -> Result<(Node, NodeSet)> {
     let mut controllers = start_controllers(1, options)?;
     let brokers = start_brokers(brokers, &controllers[0], options)?;
 

@@ -1,4 +1,4 @@
-//! Saves the committed records that a cut discards.
+//! Saves the records that a cut discards, unless their transaction was aborted.
 
 use std::collections::BTreeMap;
 
@@ -10,6 +10,9 @@ use super::{CutReport, PartitionCut};
 use crate::mirror::batches::RemoteLog;
 use crate::mirror::compare::read_records;
 use crate::{Exit, Failure};
+
+/// Marks a saved record whose transaction may or may not have been committed.
+pub const UNDECIDED_HEADER: &str = "ottla-undecided";
 
 /// Where saved records go.
 pub trait RecordSink {
@@ -53,6 +56,7 @@ pub(super) async fn save_records(
         let mut records = read_records(&batch)?;
         records.retain(|record| offsets.contains(&record.offset) && is_discarded(record.offset));
 
+        let mut is_undecided = false;
         if !records.is_empty()
             && let Some(producer) = producer
         {
@@ -61,9 +65,13 @@ pub(super) async fn save_records(
             }
             let next =
                 markers.as_ref().and_then(|it| it.range((producer, header.base_offset)..).next());
-            if !next.is_some_and(|((id, _), commits)| *id == producer && *commits) {
-                report.uncommitted_records += records.len() as u64;
-                continue;
+            match next.filter(|((id, _), _)| *id == producer) {
+                Some((_, true)) => {}
+                Some((_, false)) => {
+                    report.aborted_records += records.len() as u64;
+                    continue;
+                }
+                None => is_undecided = true,
             }
         }
 
@@ -73,6 +81,10 @@ pub(super) async fn save_records(
             saved.key = record.key;
             saved.value = record.value;
             saved.headers = record.headers.into_iter().map(|it| (it.key, it.value)).collect();
+            if is_undecided {
+                saved.headers.push((UNDECIDED_HEADER.into(), None));
+                report.undecided_records += 1;
+            }
 
             sink.write(&saved)?;
             report.saved_records += 1;

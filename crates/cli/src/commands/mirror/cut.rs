@@ -6,7 +6,9 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use ottla_admin::mirror::{CutPlan, CutReport, RecordSink, ReversePlan, TopicFilter, fetch_report};
+use ottla_admin::mirror::{
+    CutPlan, CutReport, RecordSink, ReversePlan, TopicFilter, UNDECIDED_HEADER, fetch_report,
+};
 use ottla_admin::text::{abbreviate_list, shell_quote};
 use ottla_admin::{Exit, Failure};
 use ottla_cli_support::pluralize;
@@ -129,7 +131,13 @@ pub(super) async fn reverse(session: Session<'_>, args: &ReverseArgs) -> Result<
 
     if args.save.confirm(session, &preview, &question)? {
         let cuts = plan.freeze(admin, &source, settings).await?;
-        args.save.check_older(&cuts)?;
+        args.save.check_older(&cuts).map_err(|failure| {
+            failure.with_hint(format!(
+                "The topics are read-only and paused now. Repeat the command with --discard-older, or make them writable \
+                 again with `ottla mirror failover {}`.",
+                args.name
+            ))
+        })?;
         args.save.execute(session, &args.name, &cuts).await?;
     }
     Ok(Exit::Ok)
@@ -258,10 +266,16 @@ impl Render for CutReport {
             text.line(format!("Saved {} in {file}.", pluralize(self.saved_records, "record")));
             text.line(format!("To write a topic's lines again: ottla produce TOPIC --input json --keep-partition < {}", shell_quote(file)));
         }
-        if self.uncommitted_records > 0 {
+        if self.undecided_records > 0 {
             text.line(format!(
-                "Not saved: {} of aborted or open transactions.",
-                pluralize(self.uncommitted_records, "record")
+                "The header {UNDECIDED_HEADER} marks {} of open transactions, which may have been aborted.",
+                pluralize(self.undecided_records, "record")
+            ));
+        }
+        if self.aborted_records > 0 {
+            text.line(format!(
+                "Not saved: {} of aborted transactions.",
+                pluralize(self.aborted_records, "record")
             ));
         }
     }

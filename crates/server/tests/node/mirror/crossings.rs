@@ -9,8 +9,10 @@ use serde_json::json;
 
 use super::{Clusters, TIMEOUT, advance, ensure_records};
 use crate::feature_pairs::tiering::{TIERED, tiering_options, wait_until_remote};
-use crate::feature_pairs::{options, recover_quorum, restore_backup, stop_and_back_up};
-use crate::support::{check_failure, run_line};
+use crate::feature_pairs::{
+    options, recover_quorum, restore_backup, start_cluster, stop_and_back_up,
+};
+use crate::support::{check_failure, run_line, running_node};
 
 fn tiered_flags() -> String {
     Vec::from_iter(TIERED.split(' ').map(|it| format!("-c {it}"))).join(" ")
@@ -151,6 +153,33 @@ fn mirror_without_local_records_notices_a_source_that_was_restored() -> Result<(
     clusters.target.restart()?;
     clusters.wait_for_stop("diverged")?;
     ensure_records(&clusters.target, "t", "0:a 1:b")
+}
+
+#[test]
+fn empty_follower_that_misses_a_cut_gets_all_records() -> Result<()> {
+    simulated!();
+
+    let source = running_node(options("").for_other_cluster())?;
+    source.ottla("produce t", "a\nb\n")?;
+    source.ottla("topic trim t --before end --yes", "")?;
+
+    let (_controller, mut brokers) = start_cluster(2, &options("default.replication.factor=2"))?;
+    let mut follower = brokers.remove(1);
+    let clusters = Clusters { source, target: brokers.remove(0) };
+    clusters.create_mirror("-t t")?;
+    follower.stop()?;
+
+    clusters.source.ottla("topic delete t --yes", "")?;
+    for value in ["w\n", "x\n", "y\n", "z\n"] {
+        clusters.source.ottla("produce t", value)?;
+    }
+    clusters.wait_for_stop("recreated")?;
+    clusters.target.ottla("mirror resync old --yes", "")?;
+    clusters.catch_up()?;
+
+    follower.restart()?;
+    clusters.target.ottla("partition move t --to 12", "")?;
+    ensure_records(&follower, "t", "0:w 1:x 2:y 3:z")
 }
 
 #[test]

@@ -129,12 +129,19 @@ fn missed_tombstone_makes_the_partition_stale() -> Result<()> {
 
     let configs = "-c cleanup.policy=compact -c delete.retention.ms=5000 -c segment.ms=100 \
                    -c min.cleanable.dirty.ratio=0";
-    let clusters = Clusters::with_mirrored_topic(configs, "a\n")?;
+    let mut clusters = Clusters::with_mirrored_topic(configs, "a\n")?;
     clusters.target.ottla("mirror pause old", "")?;
     clusters.source.ottla("produce t -k key --null", "\n")?;
     compact_away(&clusters.source)?;
 
     clusters.target.ottla("mirror resume old", "")?;
+    clusters.wait_for_stop("stale")?;
+
+    // That brings no tombstone back.
+    clusters.source.ottla("topic alter t -c delete.retention.ms=86400000", "")?;
+    advance(Duration::from_secs(45));
+    clusters.target.kill9()?;
+    clusters.target.restart()?;
     clusters.wait_for_stop("stale")?;
     ensure_records(&clusters.target, "t", "0:a")?;
 
