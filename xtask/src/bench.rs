@@ -2,8 +2,8 @@
 //!
 //! Without an argument it runs the criterion benchmarks of individual layers. `compare` measures Ottla against Apache
 //! Kafka, `log` the segment log in isolation, `overload` a node beyond its capacity, `scale` how costs grow with the
-//! size of a cluster, `cores` how throughput grows with the worker threads, `tiering` tiered storage, and `registry` the
-//! schema registry. Raw data is written to benches/runs.
+//! size of a cluster, `cores` how throughput grows with the worker threads, `tiering` tiered storage, `registry` the
+//! schema registry, and `mirror` mirrors. Raw data is written to benches/runs.
 
 mod capped_volume;
 mod cleanup;
@@ -19,6 +19,7 @@ mod groups;
 mod java_clients;
 mod lifecycle;
 mod log;
+mod mirror;
 mod overload;
 mod producers;
 mod raw_data;
@@ -57,6 +58,8 @@ enum Benchmark {
     Tiering(tiering::Arguments),
     /// Measure the startup of a large schema registry, and the CPU time of schema validation.
     Registry,
+    /// Compare `ottla mirror` with MirrorMaker 2 and with a follower, and measure it over a long round trip.
+    Mirror,
 }
 
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
@@ -72,6 +75,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         Some(Benchmark::Scale(arguments)) => scale::run(&workspace, arguments),
         Some(Benchmark::Tiering(arguments)) => tiering::run(&workspace, arguments),
         Some(Benchmark::Registry) => registry::run(&workspace),
+        Some(Benchmark::Mirror) => mirror::run(&workspace),
         Some(Benchmark::Cores(arguments)) => cores::run(&workspace, arguments),
     }
 }

@@ -40,7 +40,7 @@ pub(super) fn run(workspace: &Workspace) -> Result<()> {
     measure_startup(&mut results)?;
     measure_validation(&mut results)?;
 
-    let table = format_table(&results);
+    let table = results.format_plain_table();
     println!("{table}");
 
     let raw = raw_data::save(workspace, NAME, serde_json::to_value(&results)?)?;
@@ -156,18 +156,4 @@ fn avro_record(name: &str, fields: usize) -> String {
     let fields = Vec::from_iter((0..fields).map(field));
 
     json!({"type": "record", "name": name, "fields": fields}).to_string()
-}
-
-fn format_table(results: &Results) -> String {
-    let mut table = "| scenario | metric | results |\n|---|---|---|\n".to_owned();
-
-    for row in results.suites().flatten() {
-        let cells = row.contestants.iter().filter_map(|(name, _)| {
-            let spread = row.spread(name)?;
-            Some(format!("{name}: {} ({}–{})", spread.median, spread.min, spread.max))
-        });
-        let cells = Vec::from_iter(cells).join("; ");
-        table += &format!("| {} | {} | {cells} |\n", row.scenario, row.metric);
-    }
-    table
 }

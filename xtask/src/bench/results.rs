@@ -55,6 +55,21 @@ impl Results {
         }
     }
 
+    /// A Markdown table with the median and range of each contestant, and no verdicts.
+    pub(super) fn format_plain_table(&self) -> String {
+        let mut table = "| scenario | metric | results |\n|---|---|---|\n".to_owned();
+
+        for row in self.suites().flatten() {
+            let cells = row.contestants.iter().filter_map(|(name, _)| {
+                let spread = row.spread(name)?;
+                Some(format!("{name}: {} ({}–{})", spread.median, spread.min, spread.max))
+            });
+            let cells = Vec::from_iter(cells).join("; ");
+            table += &format!("| {} | {} | {cells} |\n", row.scenario, row.metric);
+        }
+        table
+    }
+
     /// The rows of each suite; no slice is empty.
     pub(super) fn suites(&self) -> impl Iterator<Item = &[Row]> {
         self.0.chunk_by(|row, next| row.suite == next.suite)
