@@ -1,6 +1,8 @@
 //! Tests the dashboards and alerts from `ottla generate` against a real Prometheus: every panel query returns data, and
 //! no alert fires on a healthy node.
 
+mod mirror_alerts;
+
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;

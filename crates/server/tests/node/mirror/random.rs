@@ -100,7 +100,7 @@ impl Run {
     fn take_step(&mut self) -> Result<()> {
         let Self { random, source, target, observer } = self;
 
-        match random.below(12) {
+        match random.below(13) {
             0..=2 => source.inject_fault(random)?,
             3..=5 => target.inject_fault(random)?,
             6 => {
@@ -124,7 +124,16 @@ impl Run {
                 let command = random.choose(&["pause", "resume"]);
                 target.try_ottla(&format!("mirror {command} old"));
             }
-            _ => source.elect_stale_replica()?,
+            11 => source.elect_stale_replica()?,
+            // The mirror must copy again what its new leader lacks.
+            _ => {
+                for topic in ["events", "table"] {
+                    let alter =
+                        format!("topic alter {topic} -c unclean.leader.election.enable=true");
+                    target.try_ottla(&alter);
+                }
+                target.elect_stale_replica()?;
+            }
         }
         advance(Duration::from_millis(random.below(6000)));
 
