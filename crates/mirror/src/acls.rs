@@ -84,12 +84,18 @@ pub fn plan_acls(
             && acl.permission == Permission::Allow
             && includes(&promoted_writers, &acl.principal)
     };
-    let promoted_ids = owned.iter().filter(allows_writer).map(|acl| acl.resource_name.as_str());
+    let promoted_ids = target.iter().filter(allows_writer).map(|acl| acl.resource_name.as_str());
     let promoted_ids = BTreeSet::from_iter(promoted_ids);
 
     let mut idle = BTreeSet::new();
     for acl in owned.difference(&wanted) {
-        match ownership(acl, scope, &promoted_ids) {
+        // An id's DENY limits the promoted writer, whereas another principal's ALLOW can still be revoked.
+        let is_for_promoted_writer = match acl.permission {
+            Permission::Allow => allows_writer(&acl),
+            Permission::Deny => promoted_ids.contains(acl.resource_name.as_str()),
+        };
+
+        match ownership(acl, scope, is_for_promoted_writer) {
             Ownership::Released => plan.release.push(acl.clone()),
             Ownership::Abandoned => plan.remove(acl),
             Ownership::Kept => drop(idle.insert(acl.clone())),
@@ -143,7 +149,7 @@ enum Ownership {
 }
 
 /// Only positive evidence releases an ACL, because a list of the source's groups may be incomplete.
-fn ownership(acl: &Acl, scope: &AclScope, promoted_ids: &BTreeSet<&str>) -> Ownership {
+fn ownership(acl: &Acl, scope: &AclScope, is_for_promoted_writer: bool) -> Ownership {
     let name = &acl.resource_name;
 
     match acl.resource_type {
@@ -158,9 +164,7 @@ fn ownership(acl: &Acl, scope: &AclScope, promoted_ids: &BTreeSet<&str>) -> Owne
         {
             Ownership::Released
         }
-        ResourceType::TransactionalId if promoted_ids.contains(name.as_str()) => {
-            Ownership::Released
-        }
+        ResourceType::TransactionalId if is_for_promoted_writer => Ownership::Released,
         ResourceType::Topic | ResourceType::Group | ResourceType::TransactionalId => {
             Ownership::Kept
         }
@@ -363,6 +367,22 @@ mod tests {
 
         let scope = AclScope { promoted_topics: ["t".to_owned()].into(), ..AclScope::default() };
         let expected = AclPlan { release: Vec::from_iter(owned.clone()), ..AclPlan::default() };
+        assert_eq!(plan_acls(&[], &target, &owned, &scope), expected);
+    }
+
+    #[test]
+    fn deny_stays_beside_an_allow_that_was_released_earlier_and_other_allows_are_revoked() {
+        let id = |user| allow(user, Operation::Write, ResourceType::TransactionalId, "shop-1");
+        let owned = BTreeSet::from([id("other"), deny(id("intern"))]);
+        let mut target = owned.clone();
+        target.extend([id("app"), topic("app", Operation::Write, "t")]);
+
+        let scope = AclScope { promoted_topics: ["t".to_owned()].into(), ..AclScope::default() };
+        let expected = AclPlan {
+            remove_allows: vec![id("other")],
+            release: vec![deny(id("intern"))],
+            ..AclPlan::default()
+        };
         assert_eq!(plan_acls(&[], &target, &owned, &scope), expected);
     }
 }

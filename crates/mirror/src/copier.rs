@@ -157,8 +157,9 @@ pub struct Copier {
     last_batch: Option<(Offset, u32)>,
     /// From the last [`SourceRange`]. The rules follow a change on the source only later.
     delete_retention: Option<Duration>,
-    /// An earlier `delete.retention.ms` that the lag has exceeded. Raising the config brings no tombstone back.
-    exceeded_retention: Option<Duration>,
+    /// A shorter `delete.retention.ms`, and the time until which it may have been in force. The cleaner fixes a tombstone's
+    /// deadline when it first sees it, so this applies until the log has everything that the source had at that time.
+    earlier_retention: Option<(Duration, WallTime)>,
     /// Whether the stored checkpoint, if there is one, has been applied.
     is_restored: bool,
     /// Whether the source has shown the last mirrored batch since this copier was created.
@@ -188,7 +189,7 @@ impl Copier {
             last_epoch: None,
             last_batch: None,
             delete_retention: None,
-            exceeded_retention: None,
+            earlier_retention: None,
             is_restored: false,
             has_matched: false,
             is_unverified: false,
@@ -205,8 +206,13 @@ impl Copier {
     }
 
     /// Applies changed settings.
-    pub fn set_rules(&mut self, rules: CopyRules) {
-        if std::mem::replace(&mut self.rules, rules) != rules {
+    pub fn set_rules(&mut self, rules: CopyRules, now: WallTime) {
+        let old = std::mem::replace(&mut self.rules, rules);
+
+        if old.delete_retention != rules.delete_retention {
+            self.keep_retention(old.delete_retention, now);
+        }
+        if old != rules {
             self.reset();
         }
     }
@@ -336,15 +342,21 @@ impl Copier {
     }
 
     fn shortest_retention(&self) -> Option<Duration> {
-        let all = [self.rules.delete_retention, self.delete_retention, self.exceeded_retention];
+        let all = [self.rules.delete_retention, self.delete_retention, self.earlier_retention()];
         all.into_iter().flatten().min()
     }
 
-    /// Remembers the shortest retention for as long as the lag exceeds it.
-    fn note_exceeded_retention(&mut self, now: WallTime) {
-        let complete_at = self.progress.complete_at();
-        self.exceeded_retention =
-            self.shortest_retention().filter(|it| complete_at.plus(*it) < now);
+    fn earlier_retention(&self) -> Option<Duration> {
+        let (retention, until) = self.earlier_retention?;
+        (self.progress.complete_at() < until).then_some(retention)
+    }
+
+    /// Remembers a retention that may have been in force until `now`.
+    fn keep_retention(&mut self, retention: Option<Duration>, now: WallTime) {
+        let Some(retention) = retention else { return };
+
+        let shortest = self.earlier_retention().map_or(retention, |it| it.min(retention));
+        self.earlier_retention = Some((shortest, now));
     }
 
     fn has_changed_history(&self) -> bool {

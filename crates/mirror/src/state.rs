@@ -93,7 +93,7 @@ pub struct Checkpoint {
     pub caught_up_at_ms: i64,
     /// When the oldest of the log's records was fetched.
     pub first_copy_at_ms: i64,
-    /// The source's `delete.retention.ms`, if it may compact the partition.
+    /// The source's shortest `delete.retention.ms` since `caught_up_at_ms`, if it may compact the partition.
     pub delete_retention_ms: Option<u64>,
     /// The number of offsets that the source deleted before they were copied.
     pub lost_offsets: u64,

@@ -9,7 +9,7 @@ use ottla_metadata::mirror::{COPIED_CONFIGS, FEATURE, MirrorTopic};
 use ottla_metadata::{ClusterImage, ConfigResource};
 use ottla_mirror::{Copier, CopyRules, parse_copied_configs};
 use ottla_partitions::{Partition, PartitionId};
-use ottla_types::{LeaderEpoch, NodeId};
+use ottla_types::{LeaderEpoch, NodeId, WallTime};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -121,6 +121,7 @@ fn update_partitions(
     let node = &context.node;
     let is_registered = image.is_registered(node.id(), node.identity.incarnation);
 
+    let now = node.clock.wall();
     let mut led = Vec::new();
     for (name, topic) in topics {
         let Some(metadata) = image.topic(name) else { continue };
@@ -138,7 +139,9 @@ fn update_partitions(
             let id = (metadata.id, *index);
             let replica = context.replicas.partitions.by_id(id);
             led.extend(
-                replica.map(|it| settings.lead(it, state.leader_epoch, previous.get(&id).copied())),
+                replica.map(|it| {
+                    settings.lead(it, state.leader_epoch, previous.get(&id).copied(), now)
+                }),
             );
         }
     }
@@ -196,13 +199,14 @@ impl TopicSettings {
         replica: Arc<Partition>,
         epoch: LeaderEpoch,
         previous: Option<&Arc<LedPartition>>,
+        now: WallTime,
     ) -> Arc<LedPartition> {
         let previous = previous.filter(|it| Arc::ptr_eq(&it.replica, &replica));
         if let Some(previous) = previous
             && previous.epoch == epoch
             && previous.topic == self.topic
         {
-            previous.copier.lock().set_rules(self.rules);
+            previous.copier.lock().set_rules(self.rules, now);
             return previous.clone();
         }
 
@@ -213,7 +217,7 @@ impl TopicSettings {
             }
             _ => Arc::new(Mutex::new(Copier::new(self.rules, self.topic.link.time))),
         };
-        copier.lock().set_rules(self.rules);
+        copier.lock().set_rules(self.rules, now);
         copier.lock().reset();
 
         let topic = self.topic.clone();

@@ -117,6 +117,24 @@ impl PartitionCut {
         Ok(cut)
     }
 
+    /// A cut of the whole log. All of it is compared, because a mirror that could not verify its last batch may have
+    /// continued after a divergence.
+    async fn plan_new_copy(logs: LogPair<'_>) -> Result<Self, Failure> {
+        let ours = logs.mirror.offsets().await?;
+        let theirs = logs.source.offsets().await?;
+
+        let end = ours.end.min(theirs.end);
+        let start = ours.start.max(theirs.start).min(end);
+        let compared = logs.compare(start..end, None).await?;
+
+        let diverges_at = compared.difference.map_or(end, |(offset, _)| offset);
+        Ok(Self {
+            diverges_at: diverges_at.0,
+            saves_before: theirs.start.0,
+            ..Self::whole(logs, &ours)
+        })
+    }
+
     /// A cut of a log that has nothing in common with the source's.
     fn whole(logs: LogPair<'_>, offsets: &Range<Offset>) -> Self {
         Self {
@@ -236,9 +254,14 @@ impl CutPlan {
                     return Ok(PartitionCut::whole(logs, &logs.mirror.offsets().await?));
                 }
 
-                let mut cut = PartitionCut::plan(logs, None, is_tiered).await?;
                 if !status.stop_reason.is_some_and(StopReason::is_changed_history) {
-                    cut.diverges_at = cut.log_end;
+                    return PartitionCut::plan_new_copy(logs).await;
+                }
+
+                let mut cut = PartitionCut::plan(logs, None, is_tiered).await?;
+                if copies_again {
+                    let new_copy = PartitionCut::plan_new_copy(logs).await?;
+                    cut.diverges_at = cut.diverges_at.min(new_copy.diverges_at);
                     cut.copies_again = true;
                 }
                 Ok(cut)

@@ -64,7 +64,8 @@ pub fn select_unpromoted(
     Ok(selected)
 }
 
-/// Promotes topics once they have all of the source's records and offsets. Otherwise it fails, and changes nothing.
+/// Promotes topics once they have all of the source's records and offsets. Otherwise it fails. Only a topic that
+/// the source gets meanwhile can make it fail after it has promoted others.
 pub async fn promote(
     admin: &Admin,
     mut report: MirrorReport,

@@ -102,9 +102,7 @@ impl Copier {
             self.last_batch = self.last_batch.or(last_batch);
         }
 
-        let stored_retention = checkpoint.delete_retention_ms.map(Duration::from_millis);
-        self.exceeded_retention = self.exceeded_retention.into_iter().chain(stored_retention).min();
-        self.note_exceeded_retention(now);
+        self.keep_retention(checkpoint.delete_retention_ms.map(Duration::from_millis), now);
 
         if !self.has_matched && checkpoint.stop.is_some() && !self.has_changed_history() {
             self.stop.clone_from(&checkpoint.stop);
@@ -121,7 +119,6 @@ impl Copier {
             return None;
         }
 
-        self.note_exceeded_retention(now);
         let mut current = self.checkpoint();
         if !knows_log {
             current.end = high_watermark.0;

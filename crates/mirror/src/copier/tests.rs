@@ -170,3 +170,57 @@ fn empty_responses_neither_skip_records_nor_count_as_caught_up() {
     assert!(model.copier.is_caught_up());
     assert_eq!(model.mirror.checksums(), model.source.checksums());
 }
+
+#[test]
+fn raised_retention_applies_only_after_the_mirror_has_caught_up() {
+    let hours = |count: u64| Duration::from_secs(count * 3600);
+    let rules = |count| CopyRules { delete_retention: Some(hours(count)), ..CopyRules::default() };
+
+    for (catches_up, has_new_leader) in [(false, false), (false, true), (true, false), (true, true)]
+    {
+        let mut model = Model::new(true);
+        model.copier.set_rules(rules(24), model.now.wall);
+        model.source.push(model.epoch, 0);
+        model.settle();
+
+        model.now.wall = model.now.wall.plus(hours(12));
+        model.copier.set_rules(rules(168), model.now.wall);
+        if catches_up {
+            model.settle();
+        }
+        if has_new_leader {
+            let checkpoint = model.copier.due_checkpoint(model.mirror.end, model.now.wall);
+            assert!(checkpoint.is_some());
+            model.copier = Copier::new(rules(168), WallTime::default());
+            model.copier.restore(checkpoint, model.mirror.end, model.now.wall);
+        }
+
+        // The source has compacted an offset away.
+        model.now.wall = model.now.wall.plus(hours(30));
+        model.source.end = model.source.end.plus(1);
+        model.source.push(model.epoch, 0);
+        model.settle();
+
+        let reason = model.copier.stop().map(|it| it.reason);
+        assert_eq!(reason, (!catches_up).then_some(StopReason::Stale), "{has_new_leader}");
+    }
+}
+
+#[test]
+fn whole_batch_with_another_checksum_is_a_divergence_although_the_source_may_compact() {
+    let mut model = Model::new(true);
+    let rules =
+        CopyRules { delete_retention: Some(Duration::from_secs(1)), ..CopyRules::default() };
+    model.copier.set_rules(rules, model.now.wall);
+    model.source.push(model.epoch, 0);
+    model.settle();
+
+    // The mirrored batch is only in remote storage, and the source is restored with the same epoch.
+    model.mirror.batches.clear();
+    model.source = Log::default();
+    model.source.push(model.epoch, 3);
+    model.connection += 1;
+
+    model.settle();
+    assert_eq!(model.copier.stop().map(|it| it.reason), Some(StopReason::Diverged));
+}

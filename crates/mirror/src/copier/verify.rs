@@ -18,8 +18,10 @@ impl Copier {
         self.progress.source_end = Some((source.end, sent.wall));
         self.last_epoch.take_if(|(_, offset)| log.end < *offset);
         self.last_batch.take_if(|(offset, _)| log.end != *offset);
-        self.note_exceeded_retention(sent.wall);
-        self.delete_retention = source.delete_retention;
+        if self.delete_retention != source.delete_retention {
+            self.keep_retention(self.delete_retention, sent.wall);
+            self.delete_retention = source.delete_retention;
+        }
 
         if source.end < log.end {
             return self.on_shorter_source(source.end, sent);
@@ -99,11 +101,16 @@ impl Copier {
 
     /// Compares the source's batch with a mirrored one that is only in remote storage.
     fn compare_checksum(&self, source: &BatchHeader) -> Comparison {
+        // Compaction changes the checksum of a batch from which it removes a record, or in which it finds a tombstone. A
+        // batch in format 0 or 1 has no leader epoch, and does not show that it has lost its first records.
+        let is_whole = source.leader_epoch.is_some()
+            && u64::from(source.record_count) == source.next_offset().since(source.base_offset)
+            && !source.attributes.has_delete_horizon();
+
         match self.last_batch {
             Some((end, _)) if end != source.next_offset() => Comparison::Inconclusive,
             Some((_, crc)) if crc == source.crc => Comparison::Identical,
-            // Compaction changes checksums.
-            Some(_) if self.shortest_retention().is_none() => Comparison::Different,
+            Some(_) if is_whole || self.shortest_retention().is_none() => Comparison::Different,
             _ => Comparison::Inconclusive,
         }
     }

@@ -169,8 +169,12 @@ impl<S: Storage> Partition<S> {
         let position = ReadPosition::find(replica, spec)?;
 
         // Record a follower's fetch first, because it may advance the high watermark that the outcome reports.
+        let last_epoch = LeaderEpoch::from_wire(spec.last_fetched_epoch);
         let needs_isr_change = match spec.reader {
-            ReaderKind::Replica(node, Some((mut fetched, now))) if position.is_readable() => {
+            ReaderKind::Replica(node, Some((mut fetched, now)))
+                if position.is_readable()
+                    && !replica.follower_must_restart(&fetched, last_epoch) =>
+            {
                 fetched.eligible &= !ineligible_followers.contains(&node);
                 let read_offset = Offset::from_wire(spec.offset).unwrap_or(fetched.offset);
                 let changes = replica

@@ -93,7 +93,7 @@ impl<S: Storage> Replica<S> {
             return Err(FollowError::Begins(old_end));
         }
         if let Some(leader_start) = leader_start
-            && self.has_missed_cut(leader_start)
+            && self.has_missed_cut(&self.log_bounds(), leader_start)
         {
             return Err(FollowError::Begins(leader_start));
         }

@@ -5,7 +5,7 @@ use ottla_record::Batch;
 use ottla_types::{LeaderEpoch, Offset, WallTime};
 
 use super::{Changes, FollowError, Replica, TruncateError, TruncationOutcome, UNKNOWN_START};
-use crate::Role;
+use crate::{FollowerFetch, LogBounds, Role};
 
 impl<S: Storage> Replica<S> {
     /// Whether this broker leads a mirror in `epoch`. What was requested from the source in another epoch must be
@@ -107,13 +107,25 @@ impl<S: Storage> Replica<S> {
             && self.log.last_record_epoch().is_some_and(|last| last < epoch)
     }
 
-    /// Whether this follower must restart at its leader's log start offset. A mirror's log that was restarted at a later
+    /// Whether a follower must restart at its leader's log start offset. A mirror's log that was restarted at a later
     /// offset has no epoch from which a cut could be recognized, and would lack the records that were copied after it.
-    pub(super) fn has_missed_cut(&self, leader_start: Offset) -> bool {
-        let start = self.log.log_start_offset();
-        let is_restarted = start == self.log.end_offset() && self.log.last_record_epoch().is_none();
+    pub(super) fn has_missed_cut(&self, follower: &LogBounds, leader_start: Offset) -> bool {
+        let is_restarted = follower.start == follower.end && follower.last_epoch.is_none();
 
-        self.log.first_own_epoch() > LeaderEpoch::ZERO && is_restarted && leader_start < start
+        self.log.first_own_epoch() > LeaderEpoch::ZERO
+            && is_restarted
+            && leader_start < follower.start
+    }
+
+    /// Whether a follower will restart its log when it gets the response to this fetch. The leader must not count such a
+    /// fetch: the follower lacks the records before its offset, and would join the ISR without them.
+    pub fn follower_must_restart(
+        &self,
+        fetched: &FollowerFetch,
+        last_epoch: Option<LeaderEpoch>,
+    ) -> bool {
+        let follower = LogBounds { start: fetched.log_start, end: fetched.offset, last_epoch };
+        self.has_missed_cut(&follower, self.log.log_start_offset())
     }
 
     /// Discards the records from `offset` on, whatever the role. Every replica does this before it takes its role in the

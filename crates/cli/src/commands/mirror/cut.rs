@@ -80,6 +80,7 @@ pub(super) async fn resync(session: Session<'_>, args: &ResyncArgs) -> Result<Ex
     let report = fetch_report(session.admin, name).await?;
     let source = session.connect_to_source(&report.definition, args.source_config.as_deref())?;
 
+    session.terminal.info("comparing the partitions with the source");
     let plan = CutPlan::for_resync(
         session.admin,
         &source,
@@ -132,9 +133,10 @@ pub(super) async fn reverse(session: Session<'_>, args: &ReverseArgs) -> Result<
     if args.save.confirm(session, &preview, &question)? {
         let cuts = plan.freeze(admin, &source, settings).await?;
         args.save.check_older(&cuts).map_err(|failure| {
+            let selection = String::from_iter(names.iter().map(|it| format!(" --topic {}", shell_quote(it))));
             failure.with_hint(format!(
                 "The topics are read-only and paused now. Repeat the command with --discard-older, or make them writable \
-                 again with `ottla mirror failover {}`.",
+                 again with `ottla mirror failover {}{selection}`.",
                 args.name
             ))
         })?;
@@ -268,7 +270,7 @@ impl Render for CutReport {
         }
         if self.undecided_records > 0 {
             text.line(format!(
-                "The header {UNDECIDED_HEADER} marks {} of open transactions, which may have been aborted.",
+                "The header {UNDECIDED_HEADER} marks {} of open transactions, which may have been aborted. Check those lines first.",
                 pluralize(self.undecided_records, "record")
             ));
         }

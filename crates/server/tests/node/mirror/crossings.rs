@@ -159,8 +159,13 @@ fn mirror_without_local_records_notices_a_source_that_was_restored() -> Result<(
 fn empty_follower_that_misses_a_cut_gets_all_records() -> Result<()> {
     simulated!();
 
+    // The follower's log ends before, at and after the leader's.
+    [2, 4, 6].into_iter().try_for_each(check_follower_that_is_empty_at)
+}
+
+fn check_follower_that_is_empty_at(offset: usize) -> Result<()> {
     let source = running_node(options("").for_other_cluster())?;
-    source.ottla("produce t", "a\nb\n")?;
+    source.ottla("produce t", &"a\n".repeat(offset))?;
     source.ottla("topic trim t --before end --yes", "")?;
 
     let (_controller, mut brokers) = start_cluster(2, &options("default.replication.factor=2"))?;

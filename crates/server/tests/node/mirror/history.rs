@@ -1,6 +1,7 @@
 //! A source that loses, deletes or compacts records that its mirror needs.
 
 use std::os::unix::fs::FileExt as _;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -17,6 +18,10 @@ fn resync(clusters: &Clusters) -> Result<Vec<String>> {
     clusters.catch_up()?;
     clusters.target.ottla("mirror verify old", "")?;
 
+    saved_values(&file)
+}
+
+fn saved_values(file: &Path) -> Result<Vec<String>> {
     let text = std::fs::read_to_string(file).unwrap_or_default();
     let value = |line| {
         let json: serde_json::Value = serde_json::from_str(line)?;
@@ -75,6 +80,23 @@ fn other_record_at_a_mirrored_offset_stops_the_mirror_until_a_resync() -> Result
 
     ensure!(resync(&clusters)? == ["b"]);
     ensure_records(&clusters.target, "t", "0:a 1:c 2:d")
+}
+
+#[test]
+fn new_copy_saves_diverged_records_that_the_mirror_has_not_noticed() -> Result<()> {
+    simulated!();
+
+    let clusters = lose_last_record()?;
+    clusters.source.ottla("produce t", "c\n")?;
+
+    let file = clusters.target.dir().join("saved.jsonl");
+    let resync = format!("mirror resync old -t t --copy-again --yes --save {}", file.display());
+    clusters.target.ottla(&resync, "")?;
+    ensure!(saved_values(&file)? == ["b"]);
+
+    clusters.target.ottla("mirror resume old", "")?;
+    clusters.catch_up()?;
+    ensure_records(&clusters.target, "t", "0:a 1:c")
 }
 
 #[test]
