@@ -15,7 +15,7 @@ mod verify;
 mod wait;
 
 pub use check::{CheckFinding, CheckLevel, CheckReport, check_source};
-pub use cut::{CutPlan, CutReport, PartitionCut, RecordSink, UNDECIDED_HEADER};
+pub use cut::{CutPlan, CutReport, PartitionCut, RecordSink, ResyncOptions, UNDECIDED_HEADER};
 pub use definition::{
     Definition, Settings, alter_mirror, create_mirror, delete_mirror, join_patterns,
     list_definitions, read_definition,

@@ -15,7 +15,7 @@ use ottla_types::{Offset, TopicId, WallTime};
 use serde::Serialize;
 
 pub use self::save::{RecordSink, UNDECIDED_HEADER};
-use super::compare::LogPair;
+use super::compare::{Compared, LogPair};
 use super::concurrently;
 use super::report::{MirrorReport, TopicReport, partition_name};
 use super::topics::{TopicChanges, TopicFilter, alter_topics, has_flag};
@@ -63,6 +63,39 @@ pub struct CutPlan {
     links: BTreeMap<String, MirrorLink>,
     /// Whether the topics have just become mirrors, and are paused until the cut.
     is_reversal: bool,
+}
+
+/// The options of a resync.
+#[derive(Clone, Copy)]
+pub struct ResyncOptions<'a> {
+    /// Whether all selected partitions are copied again, also those that have not stopped.
+    pub copies_again: bool,
+    /// Whether the discarded records are saved.
+    pub saves_records: bool,
+    /// Receives the warnings.
+    pub reporter: &'a dyn Reporter,
+}
+
+impl ResyncOptions<'_> {
+    /// A new copy also repairs a log that cannot be read. Its comparison only selects the records to save.
+    fn on_failed_comparison(
+        self,
+        logs: LogPair<'_>,
+        failure: Failure,
+    ) -> Result<Compared, Failure> {
+        if self.saves_records {
+            return Err(failure.with_hint(
+                "Nothing has been discarded. Repeat the command. If a log stays unreadable, --no-save copies the partition \
+                 again without saving the records that only this cluster has.",
+            ));
+        }
+
+        self.reporter.warn(&format!(
+            "{}-{} may have more records that the source lacks; the comparison has failed: {}",
+            logs.mirror.topic, logs.mirror.index, failure.message
+        ));
+        Ok(Compared::default())
+    }
 }
 
 /// The result of a cut.
@@ -117,17 +150,28 @@ impl PartitionCut {
         Ok(cut)
     }
 
-    /// A cut of the whole log. All of it is compared, because a mirror that could not verify its last batch may have
-    /// continued after a divergence.
-    async fn plan_new_copy(logs: LogPair<'_>) -> Result<Self, Failure> {
+    /// A cut of the whole log. `--copy-again` compares all of it, because a mirror that could not verify its last batch
+    /// may have continued after a divergence.
+    async fn plan_new_copy(logs: LogPair<'_>, options: ResyncOptions<'_>) -> Result<Self, Failure> {
         let ours = logs.mirror.offsets().await?;
         let theirs = logs.source.offsets().await?;
 
         let end = ours.end.min(theirs.end);
         let start = ours.start.max(theirs.start).min(end);
-        let compared = logs.compare(start..end, None).await?;
 
-        let diverges_at = compared.difference.map_or(end, |(offset, _)| offset);
+        // The source may have compacted the log under an earlier config.
+        let logs = LogPair { is_compacted: true, ..logs };
+        let compared = if options.copies_again {
+            logs.compare(start..end, None).await
+        } else {
+            logs.find_common_end(start..end).await
+        };
+        let compared = compared.or_else(|failure| options.on_failed_comparison(logs, failure))?;
+
+        // Compaction may have removed the source's first batches after a divergence.
+        let has_diverged = compared.difference.is_some() || theirs.end < ours.end;
+        let diverges_at = if has_diverged { compared.common_end.unwrap_or_default() } else { end };
+
         Ok(Self {
             diverges_at: diverges_at.0,
             saves_before: theirs.start.0,
@@ -173,13 +217,13 @@ impl PartitionCut {
 }
 
 impl CutPlan {
-    /// Plans the cuts of the stopped partitions. With `copies_again`, all selected partitions are copied again.
+    /// Plans the cuts of the stopped partitions.
     pub async fn for_resync(
         admin: &Admin,
         source: &Admin,
         report: &MirrorReport,
         filter: &TopicFilter,
-        copies_again: bool,
+        options: ResyncOptions<'_>,
     ) -> Result<Self, Failure> {
         let mut plan = Self::default();
 
@@ -189,10 +233,10 @@ impl CutPlan {
             .filter_map(|name| report.topic(name))
         {
             let is_selected =
-                |it: &&PartitionStatus| copies_again || it.state == PartitionState::Stopped;
+                |it: &&PartitionStatus| options.copies_again || it.state == PartitionState::Stopped;
             let selected = Vec::from_iter(topic.partitions.iter().filter(is_selected));
             if !selected.is_empty() {
-                plan.add_topic(admin, source, report, topic, &selected, copies_again).await?;
+                plan.add_topic(admin, source, report, topic, &selected, options).await?;
             }
         }
 
@@ -209,7 +253,7 @@ impl CutPlan {
         report: &MirrorReport,
         topic: &TopicReport,
         selected: &[&PartitionStatus],
-        copies_again: bool,
+        options: ResyncOptions<'_>,
     ) -> Result<(), Failure> {
         let name = &topic.topic;
         let theirs = source.client().metadata(Some(&[name]), false).await?;
@@ -236,7 +280,7 @@ impl CutPlan {
 
         let corrupt = partitions
             .iter()
-            .filter(|it| it.stop_reason == Some(StopReason::Corrupt) && !copies_again);
+            .filter(|it| it.stop_reason == Some(StopReason::Corrupt) && !options.copies_again);
         let corrupt = Vec::from_iter(corrupt.map(|it| partition_name(it)));
         if !corrupt.is_empty() {
             let message =
@@ -255,12 +299,12 @@ impl CutPlan {
                 }
 
                 if !status.stop_reason.is_some_and(StopReason::is_changed_history) {
-                    return PartitionCut::plan_new_copy(logs).await;
+                    return PartitionCut::plan_new_copy(logs, options).await;
                 }
 
                 let mut cut = PartitionCut::plan(logs, None, is_tiered).await?;
-                if copies_again {
-                    let new_copy = PartitionCut::plan_new_copy(logs).await?;
+                if options.copies_again {
+                    let new_copy = PartitionCut::plan_new_copy(logs, options).await?;
                     cut.diverges_at = cut.diverges_at.min(new_copy.diverges_at);
                     cut.copies_again = true;
                 }

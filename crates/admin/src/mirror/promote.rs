@@ -64,8 +64,8 @@ pub fn select_unpromoted(
     Ok(selected)
 }
 
-/// Promotes topics once they have all of the source's records and offsets. Otherwise it fails. Only a topic that
-/// the source gets meanwhile can make it fail after it has promoted others.
+/// Promotes topics once they have all of the source's records and offsets. Otherwise it fails. It may fail after it has
+/// promoted some topics, for example for a topic that the source gets meanwhile.
 pub async fn promote(
     admin: &Admin,
     mut report: MirrorReport,

@@ -35,6 +35,8 @@ struct Model {
     epoch: LeaderEpoch,
     /// Whether the source's metadata has its leader epoch.
     shows_epoch: bool,
+    /// Set if the source is known to compact the topic.
+    delete_retention: Option<Duration>,
     connection: u64,
     mirror: Log,
     copier: Copier,
@@ -47,6 +49,7 @@ impl Model {
             source: Log::default(),
             epoch: LeaderEpoch::ZERO,
             shows_epoch,
+            delete_retention: None,
             connection: 0,
             mirror: Log::default(),
             copier: Copier::new(CopyRules::default(), WallTime::default()),
@@ -66,6 +69,7 @@ impl Model {
                 let range = SourceRange {
                     start: self.source.start,
                     end: self.source.end,
+                    delete_retention: self.delete_retention,
                     ..SourceRange::default()
                 };
                 let log = LocalLog::new(self.mirror.start, self.mirror.end);
@@ -207,20 +211,25 @@ fn raised_retention_applies_only_after_the_mirror_has_caught_up() {
 }
 
 #[test]
-fn whole_batch_with_another_checksum_is_a_divergence_although_the_source_may_compact() {
-    let mut model = Model::new(true);
-    let rules =
-        CopyRules { delete_retention: Some(Duration::from_secs(1)), ..CopyRules::default() };
-    model.copier.set_rules(rules, model.now.wall);
-    model.source.push(model.epoch, 0);
-    model.settle();
+fn whole_batch_with_another_checksum_is_a_divergence_unless_the_source_is_known_to_compact() {
+    let retention = Some(Duration::from_secs(86_400));
 
-    // The mirrored batch is only in remote storage, and the source is restored with the same epoch.
-    model.mirror.batches.clear();
-    model.source = Log::default();
-    model.source.push(model.epoch, 3);
-    model.connection += 1;
+    for is_known in [false, true] {
+        let mut model = Model::new(true);
+        let rules = CopyRules { delete_retention: retention, ..CopyRules::default() };
+        model.copier.set_rules(rules, model.now.wall);
+        model.delete_retention = retention.filter(|_| is_known);
+        model.source.push(model.epoch, 0);
+        model.settle();
 
-    model.settle();
-    assert_eq!(model.copier.stop().map(|it| it.reason), Some(StopReason::Diverged));
+        // The mirrored batch is only in remote storage, and the source has another one in the same epoch.
+        model.mirror.batches.clear();
+        model.source = Log::default();
+        model.source.push(model.epoch, 3);
+        model.connection += 1;
+
+        model.settle();
+        let reason = model.copier.stop().map(|it| it.reason);
+        assert_eq!(reason, (!is_known).then_some(StopReason::Diverged), "{is_known}");
+    }
 }

@@ -106,11 +106,13 @@ impl Copier {
         let is_whole = source.leader_epoch.is_some()
             && u64::from(source.record_count) == source.next_offset().since(source.base_offset)
             && !source.attributes.has_delete_horizon();
+        // Each replica compacts its own log, so the mirrored batch may be a compacted form of this one.
+        let is_unchanged = is_whole && self.delete_retention.is_none();
 
         match self.last_batch {
             Some((end, _)) if end != source.next_offset() => Comparison::Inconclusive,
             Some((_, crc)) if crc == source.crc => Comparison::Identical,
-            Some(_) if is_whole || self.shortest_retention().is_none() => Comparison::Different,
+            Some(_) if is_unchanged || self.shortest_retention().is_none() => Comparison::Different,
             _ => Comparison::Inconclusive,
         }
     }

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use ottla_admin::mirror::{
-    CutPlan, CutReport, RecordSink, ReversePlan, TopicFilter, UNDECIDED_HEADER, fetch_report,
+    CutPlan, CutReport, RecordSink, ResyncOptions, ReversePlan, TopicFilter, UNDECIDED_HEADER,
+    fetch_report,
 };
 use ottla_admin::text::{abbreviate_list, shell_quote};
 use ottla_admin::{Exit, Failure};
@@ -81,14 +82,13 @@ pub(super) async fn resync(session: Session<'_>, args: &ResyncArgs) -> Result<Ex
     let source = session.connect_to_source(&report.definition, args.source_config.as_deref())?;
 
     session.terminal.info("comparing the partitions with the source");
-    let plan = CutPlan::for_resync(
-        session.admin,
-        &source,
-        &report,
-        &args.selection.filter(),
-        args.copy_again,
-    )
-    .await?;
+    let options = ResyncOptions {
+        copies_again: args.copy_again,
+        saves_records: !args.save.no_save,
+        reporter: &session.terminal,
+    };
+    let filter = args.selection.filter();
+    let plan = CutPlan::for_resync(session.admin, &source, &report, &filter, options).await?;
     if plan.partitions.is_empty() {
         session.terminal.info(format!("no partition of mirror {name} has stopped"));
         return Ok(Exit::Ok);

@@ -164,11 +164,34 @@ fn empty_follower_that_misses_a_cut_gets_all_records() -> Result<()> {
 }
 
 fn check_follower_that_is_empty_at(offset: usize) -> Result<()> {
+    let (_controller, clusters, mut follower) = cut_without_follower_that_is_empty_at(offset)?;
+
+    follower.restart()?;
+    clusters.target.ottla("partition move t --to 12", "")?;
+    ensure_records(&follower, "t", "0:w 1:x 2:y 3:z")
+}
+
+#[test]
+fn empty_replica_that_misses_a_cut_and_becomes_the_leader_gets_all_records() -> Result<()> {
+    simulated!();
+
+    let (_controller, mut clusters, mut follower) = cut_without_follower_that_is_empty_at(2)?;
+    clusters.target.ottla("topic alter t -c unclean.leader.election.enable=true", "")?;
+    clusters.target.stop()?;
+
+    follower.restart()?;
+    clusters.target = follower;
+    clusters.catch_up()?;
+    ensure_records(&clusters.target, "t", "0:w 1:x 2:y 3:z")
+}
+
+/// Returns the controller, the clusters and the stopped follower.
+fn cut_without_follower_that_is_empty_at(offset: usize) -> Result<(Node, Clusters, Node)> {
     let source = running_node(options("").for_other_cluster())?;
     source.ottla("produce t", &"a\n".repeat(offset))?;
     source.ottla("topic trim t --before end --yes", "")?;
 
-    let (_controller, mut brokers) = start_cluster(2, &options("default.replication.factor=2"))?;
+    let (controller, mut brokers) = start_cluster(2, &options("default.replication.factor=2"))?;
     let mut follower = brokers.remove(1);
     let clusters = Clusters { source, target: brokers.remove(0) };
     clusters.create_mirror("-t t")?;
@@ -181,10 +204,7 @@ fn check_follower_that_is_empty_at(offset: usize) -> Result<()> {
     clusters.wait_for_stop("recreated")?;
     clusters.target.ottla("mirror resync old --yes", "")?;
     clusters.catch_up()?;
-
-    follower.restart()?;
-    clusters.target.ottla("partition move t --to 12", "")?;
-    ensure_records(&follower, "t", "0:w 1:x 2:y 3:z")
+    Ok((controller, clusters, follower))
 }
 
 #[test]

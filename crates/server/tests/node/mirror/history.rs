@@ -100,6 +100,31 @@ fn new_copy_saves_diverged_records_that_the_mirror_has_not_noticed() -> Result<(
 }
 
 #[test]
+fn new_copy_of_an_unreadable_log_needs_no_save() -> Result<()> {
+    simulated!();
+
+    let clusters = Clusters::with_mirrored_topic("", "a\n")?;
+    clusters.source.ottla("produce t -k key", "b\n")?;
+    clusters.catch_up()?;
+    corrupt_batch(&clusters.target, 1)?;
+
+    let resync = "mirror resync old -t t --copy-again --yes";
+    clusters.expect_failure(resync, 1, "--no-save")?;
+    clusters.target.ottla(&format!("{resync} --no-save"), "")?;
+    clusters.catch_up()?;
+    ensure_records(&clusters.target, "t", "0:a 1:b")
+}
+
+/// Changes a byte of the batch at `index` in partition `t-0`, whose batches have the same size.
+fn corrupt_batch(node: &Node, index: usize) -> Result<()> {
+    let path = node.data_dir().join("t-0/00000000000000000000.log");
+    let batch_len = ottla_record::batch_len(&std::fs::read(&path)?)?;
+
+    let segment = std::fs::OpenOptions::new().write(true).open(path)?;
+    Ok(segment.write_all_at(b"x", u64::try_from((index + 1) * batch_len - 2)?)?)
+}
+
+#[test]
 fn deleted_and_recreated_topic_keeps_its_copy_until_a_resync() -> Result<()> {
     simulated!();
 
@@ -197,11 +222,7 @@ fn corrupt_batch_stops_the_partition_after_the_intact_ones() -> Result<()> {
     for value in ["a\n", "b\n", "c\n"] {
         clusters.source.ottla("produce t", value)?;
     }
-
-    let path = clusters.source.data_dir().join("t-0/00000000000000000000.log");
-    let batch_len = ottla_record::batch_len(&std::fs::read(&path)?)?;
-    let segment = std::fs::OpenOptions::new().write(true).open(path)?;
-    segment.write_all_at(b"x", u64::try_from(2 * batch_len - 2)?)?;
+    corrupt_batch(&clusters.source, 1)?;
 
     let source = clusters.source.bootstrap();
     clusters.target.ottla(&format!("mirror create old --source {source} -t t"), "")?;
