@@ -275,7 +275,7 @@ impl<S: Storage> ReplicaManager<S> {
         );
         if before.is_none_or(|old| old.leader_epoch != state.leader_epoch) {
             self.apply_deferred_config(partition, image);
-            self.directories.apply_pending_cut(partition, state.leader == Some(self.node.id()));
+            self.directories.apply_pending_cut(partition);
         }
         self.set_replication(partition, &replication, state);
 

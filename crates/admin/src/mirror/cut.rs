@@ -15,7 +15,7 @@ use ottla_types::{Offset, TopicId, WallTime};
 use serde::Serialize;
 
 pub use self::save::{RecordSink, UNDECIDED_HEADER};
-use super::compare::{Compared, LogPair};
+use super::compare::LogPair;
 use super::concurrently;
 use super::report::{MirrorReport, TopicReport, partition_name};
 use super::topics::{TopicChanges, TopicFilter, alter_topics, has_flag};
@@ -76,28 +76,6 @@ pub struct ResyncOptions<'a> {
     pub reporter: &'a dyn Reporter,
 }
 
-impl ResyncOptions<'_> {
-    /// A new copy also repairs a log that cannot be read. Its comparison only selects the records to save.
-    fn on_failed_comparison(
-        self,
-        logs: LogPair<'_>,
-        failure: Failure,
-    ) -> Result<Compared, Failure> {
-        if self.saves_records {
-            return Err(failure.with_hint(
-                "Nothing has been discarded. Repeat the command. If a log stays unreadable, --no-save copies the partition \
-                 again without saving the records that only this cluster has.",
-            ));
-        }
-
-        self.reporter.warn(&format!(
-            "{}-{} may have more records that the source lacks; the comparison has failed: {}",
-            logs.mirror.topic, logs.mirror.index, failure.message
-        ));
-        Ok(Compared::default())
-    }
-}
-
 /// The result of a cut.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct CutReport {
@@ -150,9 +128,9 @@ impl PartitionCut {
         Ok(cut)
     }
 
-    /// A cut of the whole log. `--copy-again` compares all of it, because a mirror that could not verify its last batch
-    /// may have continued after a divergence.
-    async fn plan_new_copy(logs: LogPair<'_>, options: ResyncOptions<'_>) -> Result<Self, Failure> {
+    /// A cut of the whole log. All of it is compared, because a mirror that could not verify its last batch may have
+    /// continued after a divergence.
+    async fn plan_new_copy(logs: LogPair<'_>) -> Result<Self, Failure> {
         let ours = logs.mirror.offsets().await?;
         let theirs = logs.source.offsets().await?;
 
@@ -160,13 +138,7 @@ impl PartitionCut {
         let start = ours.start.max(theirs.start).min(end);
 
         // The source may have compacted the log under an earlier config.
-        let logs = LogPair { is_compacted: true, ..logs };
-        let compared = if options.copies_again {
-            logs.compare(start..end, None).await
-        } else {
-            logs.find_common_end(start..end).await
-        };
-        let compared = compared.or_else(|failure| options.on_failed_comparison(logs, failure))?;
+        let compared = LogPair { is_compacted: true, ..logs }.compare(start..end, None).await?;
 
         // Compaction may have removed the source's first batches after a divergence.
         let has_diverged = compared.difference.is_some() || theirs.end < ours.end;
@@ -177,6 +149,56 @@ impl PartitionCut {
             saves_before: theirs.start.0,
             ..Self::whole(logs, &ours)
         })
+    }
+
+    /// The cut of a partition whose topic is still the same on the source.
+    async fn plan_resync(
+        logs: LogPair<'_>,
+        status: &PartitionStatus,
+        is_tiered: bool,
+        copies_again: bool,
+    ) -> Result<Self, Failure> {
+        if !status.stop_reason.is_some_and(StopReason::is_changed_history) {
+            return Self::plan_new_copy(logs).await;
+        }
+
+        let mut cut = Self::plan(logs, None, is_tiered).await?;
+        if copies_again {
+            cut.diverges_at = cut.diverges_at.min(Self::plan_new_copy(logs).await?.diverges_at);
+            cut.copies_again = true;
+        }
+        Ok(cut)
+    }
+
+    /// Handles a failed comparison. A log that cannot be read is replaced only on request, and only by a readable one.
+    async fn plan_without_comparison(
+        logs: LogPair<'_>,
+        mut failure: Failure,
+        options: ResyncOptions<'_>,
+    ) -> Result<Self, Failure> {
+        if options.saves_records || !options.copies_again {
+            failure.hint.get_or_insert_with(|| {
+                "Nothing has been discarded. If this cluster's log is corrupt, `--topic TOPIC --copy-again --no-save` \
+                 replaces it with the source's."
+                    .to_owned()
+            });
+            return Err(failure);
+        }
+
+        let theirs = logs.source.offsets().await?;
+        let mut source = logs.source.read(theirs.clone());
+        let on_source = |failure: Failure| Failure {
+            message: format!("the source cannot replace the partition: {}", failure.message),
+            ..failure
+        };
+        while source.next().await.map_err(on_source)?.is_some() {}
+
+        options.reporter.warn(&format!(
+            "{failure}; all records of {}-{} count as diverged, and its group offsets are lowered to the start",
+            logs.mirror.topic, logs.mirror.index
+        ));
+        let ours = logs.mirror.offsets().await?;
+        Ok(Self { saves_before: theirs.start.0, ..Self::whole(logs, &ours) })
     }
 
     /// A cut of a log that has nothing in common with the source's.
@@ -298,17 +320,13 @@ impl CutPlan {
                     return Ok(PartitionCut::whole(logs, &logs.mirror.offsets().await?));
                 }
 
-                if !status.stop_reason.is_some_and(StopReason::is_changed_history) {
-                    return PartitionCut::plan_new_copy(logs, options).await;
+                match PartitionCut::plan_resync(logs, status, is_tiered, options.copies_again).await
+                {
+                    Ok(cut) => Ok(cut),
+                    Err(failure) => {
+                        PartitionCut::plan_without_comparison(logs, failure, options).await
+                    }
                 }
-
-                let mut cut = PartitionCut::plan(logs, None, is_tiered).await?;
-                if options.copies_again {
-                    let new_copy = PartitionCut::plan_new_copy(logs, options).await?;
-                    cut.diverges_at = cut.diverges_at.min(new_copy.diverges_at);
-                    cut.copies_again = true;
-                }
-                Ok(cut)
             })
         });
         self.partitions.extend(cuts.await.into_iter().collect::<Result<Vec<_>, Failure>>()?);

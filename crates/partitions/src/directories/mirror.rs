@@ -42,8 +42,8 @@ impl<S: Storage> LogDirectories<S> {
     }
 
     /// Discards the records that a cut of the partition's topic names. Blocks on disk I/O.
-    pub(crate) fn apply_pending_cut(&self, partition: &Arc<Partition<S>>, will_lead: bool) {
-        let Some(offset) = partition.pending_cut(will_lead) else { return };
+    pub(crate) fn apply_pending_cut(&self, partition: &Arc<Partition<S>>) {
+        let Some(offset) = partition.pending_cut() else { return };
 
         let limits = partition.prepare_truncation(offset, offset == Offset::ZERO);
         if self.prepare_truncation(partition, limits) && partition.cut(offset).is_ok() {

@@ -201,15 +201,15 @@ impl<S: Storage> Partition<S> {
     }
 
     /// The offset at which this replica must still be cut.
-    pub(crate) fn pending_cut(&self, will_lead: bool) -> Option<Offset> {
+    pub(crate) fn pending_cut(&self) -> Option<Offset> {
         let config = self.config.load();
         let cuts = &config.mirror.as_ref()?.cuts;
         let index = self.topic_partition.partition;
 
         let (offset, start) = self.with_replica(|replica| {
-            let pending = cuts.iter().filter(|it| {
-                it.applies_to(index) && replica.needs_cut(it.offset, it.epoch, will_lead)
-            });
+            let pending = cuts
+                .iter()
+                .filter(|it| it.applies_to(index) && replica.needs_cut(it.offset, it.epoch));
             let offset = pending.map(|cut| cut.offset).min()?;
             (!replica.log().is_failed()).then(|| (offset, replica.log().log_start_offset()))
         })??;

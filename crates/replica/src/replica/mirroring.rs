@@ -102,23 +102,9 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Whether the log has records from `offset` on that were written before `epoch`, which a cut discards.
-    ///
-    /// An empty log without an epoch does not show whether it was restarted before the cut. A follower learns that from
-    /// its leader. A replica that `will_lead` a mirror is cut in any case, or it could skip the source's records before
-    /// its end.
-    pub fn needs_cut(&self, offset: Offset, epoch: LeaderEpoch, will_lead: bool) -> bool {
-        let end = self.log.end_offset();
-        if end <= offset {
-            return false;
-        }
-
-        match self.log.last_record_epoch() {
-            Some(last) => last < epoch,
-            None => {
-                let is_empty = self.log.log_start_offset() == end;
-                is_empty && will_lead && self.log.first_own_epoch() == NO_OWN_EPOCH
-            }
-        }
+    pub fn needs_cut(&self, offset: Offset, epoch: LeaderEpoch) -> bool {
+        offset < self.log.end_offset()
+            && self.log.last_record_epoch().is_some_and(|last| last < epoch)
     }
 
     /// Whether a follower must restart at its leader's log start offset. A mirror's log that was restarted at a later

@@ -5,9 +5,9 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use ottla_sim_os::Control;
 use ottla_testkit::{JsonClient, Node, TempDir, copy_tree, wait_until};
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::{Clusters, TIMEOUT, advance, ensure_records};
+use super::{Clusters, TIMEOUT, advance, ensure_records, records};
 use crate::feature_pairs::tiering::{TIERED, tiering_options, wait_until_remote};
 use crate::feature_pairs::{
     options, recover_quorum, restore_backup, start_cluster, stop_and_back_up,
@@ -172,7 +172,7 @@ fn check_follower_that_is_empty_at(offset: usize) -> Result<()> {
 }
 
 #[test]
-fn empty_replica_that_misses_a_cut_and_becomes_the_leader_gets_all_records() -> Result<()> {
+fn gap_of_an_empty_leader_that_has_missed_a_cut_is_reported_and_repaired() -> Result<()> {
     simulated!();
 
     let (_controller, mut clusters, mut follower) = cut_without_follower_that_is_empty_at(2)?;
@@ -182,7 +182,34 @@ fn empty_replica_that_misses_a_cut_and_becomes_the_leader_gets_all_records() -> 
     follower.restart()?;
     clusters.target = follower;
     clusters.catch_up()?;
+
+    let verified: Value =
+        serde_json::from_str(&clusters.target.ottla("mirror verify old --json", "")?)?;
+    ensure!(verified["partitions"][0]["older_on_source"] == 2, "{verified}");
+
+    clusters.target.ottla("mirror resync old -t t --copy-again --yes", "")?;
+    clusters.catch_up()?;
     ensure_records(&clusters.target, "t", "0:w 1:x 2:y 3:z")
+}
+
+#[test]
+fn empty_partition_keeps_its_end_after_a_cut_a_restart_and_a_failover() -> Result<()> {
+    simulated!();
+
+    let mut clusters = Clusters::with_mirrored_topic("", "a\nb\n")?;
+    clusters.target.ottla("mirror resync old -t t --copy-again --yes", "")?;
+    clusters.catch_up()?;
+    clusters.source.ottla("topic trim t --before end --yes", "")?;
+    wait_until("the mirror is empty", TIMEOUT, || {
+        records(&clusters.target, "t").is_ok_and(|it| it.is_empty())
+    })?;
+
+    clusters.source.stop()?;
+    clusters.target.stop()?;
+    clusters.target.restart()?;
+    clusters.target.ottla("mirror failover old --yes", "")?;
+    clusters.target.ottla("produce t", "own\n")?;
+    ensure_records(&clusters.target, "t", "2:own")
 }
 
 /// Returns the controller, the clusters and the stopped follower.

@@ -100,7 +100,7 @@ fn new_copy_saves_diverged_records_that_the_mirror_has_not_noticed() -> Result<(
 }
 
 #[test]
-fn new_copy_of_an_unreadable_log_needs_no_save() -> Result<()> {
+fn corrupt_log_is_replaced_only_with_no_save_and_by_a_readable_one() -> Result<()> {
     simulated!();
 
     let clusters = Clusters::with_mirrored_topic("", "a\n")?;
@@ -112,6 +112,10 @@ fn new_copy_of_an_unreadable_log_needs_no_save() -> Result<()> {
     clusters.expect_failure(resync, 1, "--no-save")?;
     clusters.target.ottla(&format!("{resync} --no-save"), "")?;
     clusters.catch_up()?;
+    ensure_records(&clusters.target, "t", "0:a 1:b")?;
+
+    corrupt_batch(&clusters.source, 1)?;
+    clusters.expect_failure(&format!("{resync} --no-save"), 1, "the source cannot replace")?;
     ensure_records(&clusters.target, "t", "0:a 1:b")
 }
 
