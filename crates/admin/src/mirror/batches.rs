@@ -51,6 +51,13 @@ impl<'a> RemoteLog<'a> {
         BatchReader { log: self, offsets, fetched: VecDeque::new() }
     }
 
+    /// Fails unless all batches in `offsets` can be read, and are intact.
+    pub(super) async fn check_readable(self, offsets: Range<Offset>) -> Result<(), Failure> {
+        let mut reader = self.read(offsets);
+        while reader.next().await?.is_some() {}
+        Ok(())
+    }
+
     /// One attempt, which returns at least one batch if there is one.
     pub(super) async fn fetch(
         self,

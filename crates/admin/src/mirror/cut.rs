@@ -48,6 +48,9 @@ pub struct PartitionCut {
     /// The records before this offset are only here, and the mirror is meant to keep them.
     #[serde(skip)]
     pub(super) saves_before: u64,
+    /// The source's log start offset.
+    #[serde(skip)]
+    pub(super) source_start: u64,
     /// Transactions that began before `diverges_at`, and that the source has aborted. They are saved if they are committed
     /// here.
     #[serde(skip)]
@@ -112,7 +115,7 @@ impl PartitionCut {
         let is_equal = promoted_at.is_some() && compared.difference.is_none();
         let common_end = if is_equal { Some(end) } else { compared.common_end };
 
-        let mut cut = Self::whole(logs, &ours);
+        let mut cut = Self::whole(logs, &ours, &theirs);
         if let Some(common_end) = common_end {
             cut.diverges_at = common_end.0;
 
@@ -147,7 +150,7 @@ impl PartitionCut {
         Ok(Self {
             diverges_at: diverges_at.0,
             saves_before: theirs.start.0,
-            ..Self::whole(logs, &ours)
+            ..Self::whole(logs, &ours, &theirs)
         })
     }
 
@@ -170,7 +173,7 @@ impl PartitionCut {
         Ok(cut)
     }
 
-    /// Handles a failed comparison. A log that cannot be read is replaced only on request, and only by a readable one.
+    /// Handles a failed comparison. Only a log that cannot be read is replaced, on request and by a readable one.
     async fn plan_without_comparison(
         logs: LogPair<'_>,
         mut failure: Failure,
@@ -179,39 +182,51 @@ impl PartitionCut {
         if options.saves_records || !options.copies_again {
             failure.hint.get_or_insert_with(|| {
                 "Nothing has been discarded. If this cluster's log is corrupt, `--topic TOPIC --copy-again --no-save` \
-                 replaces it with the source's."
+                 replaces all partitions of the topic with the source's, and saves none of them."
                     .to_owned()
             });
             return Err(failure);
         }
 
         let theirs = logs.source.offsets().await?;
-        let mut source = logs.source.read(theirs.clone());
-        let on_source = |failure: Failure| Failure {
-            message: format!("the source cannot replace the partition: {}", failure.message),
+        logs.source.check_readable(theirs.clone()).await.map_err(|failure| Failure {
+            message: format!("the source cannot replace the partition: {failure}"),
             ..failure
+        })?;
+
+        let ours = logs.mirror.offsets().await?;
+        let Err(unreadable) = logs.mirror.check_readable(ours.clone()).await else {
+            return Err(failure);
         };
-        while source.next().await.map_err(on_source)?.is_some() {}
+        // Retention has deleted records meanwhile, which says nothing about the log.
+        if ours.start < logs.mirror.offsets().await?.start {
+            return Err(unreadable);
+        }
 
         options.reporter.warn(&format!(
-            "{failure}; all records of {}-{} count as diverged, and its group offsets are lowered to the start",
-            logs.mirror.topic, logs.mirror.index
+            "{unreadable}; all its records count as diverged, and its group offsets are lowered to the source's start"
         ));
-        let ours = logs.mirror.offsets().await?;
-        Ok(Self { saves_before: theirs.start.0, ..Self::whole(logs, &ours) })
+        Ok(Self { saves_before: theirs.start.0, ..Self::whole(logs, &ours, &theirs) })
     }
 
     /// A cut of a log that has nothing in common with the source's.
-    fn whole(logs: LogPair<'_>, offsets: &Range<Offset>) -> Self {
+    fn whole(logs: LogPair<'_>, ours: &Range<Offset>, theirs: &Range<Offset>) -> Self {
         Self {
             topic: logs.mirror.topic.to_owned(),
             partition: logs.mirror.index.0,
-            log_start: offsets.start.0,
-            log_end: offsets.end.0,
+            log_start: ours.start.0,
+            log_end: ours.end.0,
             copies_again: true,
-            saves_before: offsets.end.0,
+            saves_before: ours.end.0,
+            source_start: theirs.start.0,
             ..Self::default()
         }
+    }
+
+    /// The largest group offset that skips none of the source's records. An offset before the source's start would be out
+    /// of range, and a consumer would reset it, by default to the end.
+    fn group_offset_limit(&self) -> Offset {
+        Offset(self.diverges_at.max(self.source_start))
     }
 
     /// The number of offsets that the source does not have.
@@ -317,7 +332,9 @@ impl CutPlan {
             Box::pin(async move {
                 let logs = log_pair(admin, source, status, is_compacted);
                 if is_recreated {
-                    return Ok(PartitionCut::whole(logs, &logs.mirror.offsets().await?));
+                    let ours = logs.mirror.offsets().await?;
+                    let theirs = logs.source.offsets().await?;
+                    return Ok(PartitionCut::whole(logs, &ours, &theirs));
                 }
 
                 match PartitionCut::plan_resync(logs, status, is_tiered, options.copies_again).await

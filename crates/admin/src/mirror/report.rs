@@ -407,7 +407,7 @@ fn find_warnings(report: &MirrorReport) -> Vec<String> {
     });
     warnings.extend(group_partitions(report.copied_partitions(), |it| {
         it.is_unverified.then(|| {
-            ((), "unverified, because the source no longer had the last mirrored batch".to_owned())
+            ((), "unverified, because the last mirrored batch could not be compared with the source's".to_owned())
         })
     }));
 

@@ -22,7 +22,7 @@ pub(super) async fn lower_offsets(
 ) -> Result<(), Failure> {
     let limits: Limits = cuts
         .iter()
-        .map(|it| ((it.topic.clone(), PartitionIndex(it.partition)), Offset(it.diverges_at)))
+        .map(|it| ((it.topic.clone(), PartitionIndex(it.partition)), it.group_offset_limit()))
         .collect();
     let limits = &limits;
 

@@ -5,10 +5,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use ottla_client::Admin;
 use ottla_testkit::{Node, wait_until};
 
-use super::logs::Log;
-use super::{Clusters, TIMEOUT, advance, ensure_records, records};
+use super::logs::{Log, block_on};
+use super::{Clusters, TIMEOUT, advance, client, ensure_records, records};
 use crate::feature_pairs::{restore_backup, stop_and_back_up};
 
 /// Runs `resync`, and returns the values that it has saved.
@@ -103,29 +104,38 @@ fn new_copy_saves_diverged_records_that_the_mirror_has_not_noticed() -> Result<(
 fn corrupt_log_is_replaced_only_with_no_save_and_by_a_readable_one() -> Result<()> {
     simulated!();
 
-    let clusters = Clusters::with_mirrored_topic("", "a\n")?;
-    clusters.source.ottla("produce t -k key", "b\n")?;
-    clusters.catch_up()?;
-    corrupt_batch(&clusters.target, 1)?;
+    let clusters = Clusters::start()?;
+    let Clusters { source, target } = &clusters;
+    for value in ["a\n", "b\n", "c\n"] {
+        source.ottla("produce t", value)?;
+    }
+    source.ottla("topic trim t --before 1 --yes", "")?;
+    clusters.create_mirror("-t t")?;
+    target.ottla("group reset-offsets g -t t --to-latest --yes", "")?;
+    corrupt_second_batch(target, 1)?;
 
     let resync = "mirror resync old -t t --copy-again --yes";
     clusters.expect_failure(resync, 1, "--no-save")?;
-    clusters.target.ottla(&format!("{resync} --no-save"), "")?;
+    target.ottla(&format!("{resync} --no-save"), "")?;
     clusters.catch_up()?;
-    ensure_records(&clusters.target, "t", "0:a 1:b")?;
+    ensure_records(target, "t", "1:b 2:c")?;
 
-    corrupt_batch(&clusters.source, 1)?;
+    let admin = Admin::new(client(target.bootstrap())?);
+    let offsets = block_on(async { Ok(admin.group_offsets("g").await?) })?;
+    ensure!(Vec::from_iter(offsets.values().map(|it| it.offset.0)) == [1], "{offsets:?}");
+
+    corrupt_second_batch(source, 0)?;
     clusters.expect_failure(&format!("{resync} --no-save"), 1, "the source cannot replace")?;
-    ensure_records(&clusters.target, "t", "0:a 1:b")
+    ensure_records(target, "t", "1:b 2:c")
 }
 
-/// Changes a byte of the batch at `index` in partition `t-0`, whose batches have the same size.
-fn corrupt_batch(node: &Node, index: usize) -> Result<()> {
-    let path = node.data_dir().join("t-0/00000000000000000000.log");
+/// Changes a byte of the second batch in a segment of `t-0`, whose batches have the same size.
+fn corrupt_second_batch(node: &Node, base_offset: u64) -> Result<()> {
+    let path = node.data_dir().join(format!("t-0/{base_offset:020}.log"));
     let batch_len = ottla_record::batch_len(&std::fs::read(&path)?)?;
 
     let segment = std::fs::OpenOptions::new().write(true).open(path)?;
-    Ok(segment.write_all_at(b"x", u64::try_from((index + 1) * batch_len - 2)?)?)
+    Ok(segment.write_all_at(b"x", u64::try_from(2 * batch_len - 2)?)?)
 }
 
 #[test]
@@ -226,7 +236,7 @@ fn corrupt_batch_stops_the_partition_after_the_intact_ones() -> Result<()> {
     for value in ["a\n", "b\n", "c\n"] {
         clusters.source.ottla("produce t", value)?;
     }
-    corrupt_batch(&clusters.source, 1)?;
+    corrupt_second_batch(&clusters.source, 0)?;
 
     let source = clusters.source.bootstrap();
     clusters.target.ottla(&format!("mirror create old --source {source} -t t"), "")?;

@@ -163,7 +163,7 @@ pub(super) fn produce_as(brokers: &str, topic: &str, producer: ProducerId) -> Re
     retry("a producer's first batch", || block_on(send()))
 }
 
-fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+pub(super) fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async { tokio::time::timeout(TIMEOUT / 3, work).await? })
 }
