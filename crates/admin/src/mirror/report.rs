@@ -1,6 +1,6 @@
 //! Combines what the brokers report about a mirror.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -132,7 +132,7 @@ impl BrokerReports {
     }
 
     /// The names of the mirrors, including deleted ones that have promoted topics.
-    pub(super) fn names(&self) -> std::collections::BTreeSet<&String> {
+    pub(super) fn names(&self) -> BTreeSet<&String> {
         self.by_broker.values().flatten().flat_map(BTreeMap::keys).collect()
     }
 
@@ -213,7 +213,13 @@ impl BrokerReports {
         report.settings.remove("sync.request");
         // The last sync may precede a reversal.
         if let Some(sync) = &mut report.sync {
-            report.topics.iter().for_each(|it| drop(sync.skipped_topics.remove(&it.topic)));
+            for topic in &report.topics {
+                sync.skipped_topics.remove(&topic.topic);
+            }
+
+            let copied = report.topics.iter().filter(|it| !it.is_promoted);
+            let copied = BTreeSet::from_iter(copied.map(|it| &it.topic));
+            sync.late_writes.retain(|it| !copied.contains(&it.topic));
         }
         report.problems = find_problems(&report);
         report.warnings = find_warnings(&report);
@@ -440,4 +446,34 @@ fn find_warnings(report: &MirrorReport) -> Vec<String> {
         ));
     }
     warnings
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_config::MirrorConfig;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn late_writes_of_a_topic_that_is_copied_again_are_not_reported() {
+        let late = |topic| json!({"topic": topic, "partition": 0, "offsets": 2});
+        let status = json!({
+            "topics": {"promoted": {"is_promoted": true}, "reversed": {}},
+            "sync": {"late_writes": [late("promoted"), late("reversed")]},
+        });
+        let mirrors = serde_json::from_value(json!({"old": status})).unwrap();
+        let reports = BrokerReports {
+            requested_at: Instant::now(),
+            by_broker: BTreeMap::from([(NodeId(1), Ok(mirrors))]),
+        };
+
+        let texts = [("source", "localhost:9192"), ("topics", ".*")];
+        let texts = texts.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned()));
+        let config = MirrorConfig::read("old", texts.collect()).unwrap();
+        let problems = reports.report(Definition { config, hidden_keys: Vec::new() }).problems;
+
+        assert_eq!(problems.len(), 1, "{problems:?}");
+        assert!(problems[0].contains("promotion: promoted-0 (2)."), "{problems:?}");
+    }
 }

@@ -36,8 +36,13 @@ const ONE_NODE: &[(&str, &str)] = &[
 const REGISTRY_PORT: u16 = 8081;
 const HEALTH: &str = "ottla cluster health";
 /// Prefixes of the commands whose output depends on background work, such as an election, an upload or compaction.
-const REPEATED_COMMANDS: [&str; 4] =
-    [HEALTH, "ottla tier status", "ottla tier check", "ottla consume prices"];
+const REPEATED_COMMANDS: [&str; 5] = [
+    HEALTH,
+    "ottla mirror status",
+    "ottla tier status",
+    "ottla tier check",
+    "ottla consume prices",
+];
 /// The exit codes of [`HEALTH`] for an unhealthy cluster and for no reachable broker.
 const UNHEALTHY_CODES: [Option<i32>; 2] = [Some(10), Some(4)];
 /// The timeout for a cluster to reach the state that a page shows.
