@@ -32,6 +32,8 @@ const CONNECTIONS: usize = 8;
 /// More samples can only remove addresses, so a case passes as soon as it is within the limit.
 const SAMPLES_MAX: usize = 10;
 const STALL_ACCOUNTING: &str = "ottla_broker::node::disk_calls::run_write::{{closure}}";
+/// A write that stalls, as a single-stepped one does, makes the broker hand up to this many to another thread.
+const HANDOFFS_AFTER_STALLS_MAX: usize = 20_000;
 /// Set in the child process.
 const CHILD_VARIABLE: &str = "OTTLA_TRACED_NODE";
 
@@ -85,6 +87,8 @@ async fn serve_until_stdin_closes() {
         ("ottla.durability", "os"),
         ("authorizer.class.name", authorizer),
         ("allow.everyone.if.no.acl.found", "true"),
+        // No heartbeat is sent while a request is traced.
+        ("broker.session.timeout.ms", "3600000"),
     ];
     let node = start_node(&dir, &settings).await;
     println!("address={}", node.bootstrap_addresses()[0]);
@@ -107,7 +111,11 @@ fn find_shared_atomics(pid: u32, clients: &mut [RawClient], case: Case) -> Atomi
 /// Traces one request of one client.
 fn sample(pid: u32, clients: &mut [RawClient], index: usize, case: Case) -> Atomics {
     // Concurrent requests warm up every worker, and change which of them waits for the sockets.
-    for _ in 0..20 {
+    let requests = match case {
+        Case::Produce => HANDOFFS_AFTER_STALLS_MAX,
+        Case::IncrementalFetch => 160,
+    };
+    for _ in 0..requests / clients.len() {
         clients.iter().for_each(|client| client.send(case));
         clients.iter_mut().for_each(|client| client.receive(case));
     }

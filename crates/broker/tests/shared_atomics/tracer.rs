@@ -26,26 +26,40 @@ pub(crate) struct Operations {
 pub(crate) fn trace(pid: u32, send: impl FnOnce() + Send) -> Atomics {
     // Tracing stops when this thread exits. That is safe only at a system call: a pending step would kill the node.
     let run = move || {
-        attach_to_workers(pid);
+        interrupt_threads(pid, "tokio-");
         send();
         let memory = File::open(format!("/proc/{pid}/mem")).unwrap();
-        record(wait_for_receiver(), &memory)
+        let receiver = wait_for_receiver();
+        // Not earlier: a paused thread may hold a lock that a worker needs before it can receive.
+        pause_control_plane(pid);
+        record(receiver, &memory)
     };
     std::thread::scope(|scope| scope.spawn(run).join().unwrap())
 }
 
-fn attach_to_workers(pid: u32) {
-    let mut attached = 0;
+/// Stops the hang monitor until tracing ends. A single-stepped request holds its partition's lock for seconds, which
+/// the monitor would take for a slow disk, and the request would then hand its disk calls to another thread.
+fn pause_control_plane(pid: u32) {
+    for thread in interrupt_threads(pid, "control-plane") {
+        waitpid(thread, Some(WaitPidFlag::__WALL)).unwrap();
+    }
+}
+
+/// Starts tracing the threads whose names have this prefix, and asks them to stop.
+fn interrupt_threads(pid: u32, name_prefix: &str) -> Vec<Pid> {
+    let mut threads = Vec::new();
     for entry in fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten() {
         let name = fs::read_to_string(entry.path().join("comm")).unwrap_or_default();
         let thread = Pid::from_raw(entry.file_name().to_string_lossy().parse().unwrap());
-        // Idle threads of the blocking pool have the same name, and may exit at any time.
-        let is_attached = name.starts_with("tokio-")
+        // Idle threads of a blocking pool have the name of the workers, and may exit at any time.
+        let is_attached = name.starts_with(name_prefix)
             && ptrace::seize(thread, Options::PTRACE_O_TRACESYSGOOD).is_ok()
             && ptrace::interrupt(thread).is_ok();
-        attached += usize::from(is_attached);
+        threads.extend(is_attached.then_some(thread));
     }
-    assert!(0 < attached, "failed to trace any worker thread of process {pid}");
+
+    assert!(!threads.is_empty(), "failed to trace any {name_prefix} thread of process {pid}");
+    threads
 }
 
 /// Returns the first thread that receives bytes, stopped at the end of that call.
