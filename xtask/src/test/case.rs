@@ -119,6 +119,9 @@ impl TestCase {
             // Otherwise the harness would hide the skip messages of a test that passes.
             .env("RUST_TEST_NOCAPTURE", "1")
             .env_remove(SHORT_RUN_VARIABLE)
+            // The developer's own cluster must not become the default of a command under test.
+            .env_remove("OTTLA_BROKERS")
+            .env_remove("OTTLA_PROFILE")
             .envs(self.environment.iter().cloned())
             .stdin(Stdio::null())
             .stdout(file.try_clone()?)
