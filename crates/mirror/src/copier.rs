@@ -151,6 +151,8 @@ pub struct Copier {
     log: LocalLog,
     /// The connection and the source's leader epoch for which `phase` holds.
     route: Option<(u64, Option<LeaderEpoch>)>,
+    /// The source's last known log start offset.
+    source_start: Option<Offset>,
     /// The source's leader epoch of the record before this offset.
     last_epoch: Option<(LeaderEpoch, Offset)>,
     /// The offset after the last known batch, and its checksum.
@@ -186,6 +188,7 @@ impl Copier {
             phase: Phase::Locating,
             log: LocalLog::default(),
             route: None,
+            source_start: None,
             last_epoch: None,
             last_batch: None,
             delete_retention: None,
@@ -260,6 +263,15 @@ impl Copier {
     /// Whether the log had all of the source's records at the last response.
     pub fn is_caught_up(&self) -> bool {
         self.progress.source_end.is_some_and(|(end, _)| end <= self.log.end)
+    }
+
+    /// The number of the source's offsets before `log_start`, unless the rules allow the log to start later. Read
+    /// `log_start` first, because it follows the source's.
+    pub fn offsets_missing_before(&self, log_start: Offset) -> u64 {
+        if self.rules.has_own_retention || self.rules.start.is_some() {
+            return 0;
+        }
+        self.source_start.map_or(0, |start| log_start.0.saturating_sub(start.0))
     }
 
     /// The size of a batch that the source has cut off; 0 if there was none.

@@ -188,6 +188,8 @@ pub struct PartitionStatus {
     pub stale_percent: Option<u64>,
     /// The number of offsets that the source deleted before they were copied.
     pub lost_offsets: u64,
+    /// The number of the source's offsets before `log_start` that were not copied after a cut.
+    pub missing_offsets: u64,
     /// The source's open transactions, or after a promotion, those that it has aborted.
     pub transactions: Vec<AbortedRange>,
     /// The first offset of this cluster's own records, if it is known.

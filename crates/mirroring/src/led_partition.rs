@@ -75,6 +75,7 @@ impl LedPartition {
         status.transactions.extend(
             log.open_transactions.iter().map(|(id, first)| AbortedRange::new(id.0, first.0)),
         );
+        status.missing_offsets = self.missing_offsets(log.start);
 
         if self.topic.is_promoted() {
             self.describe_promotion(&mut status);
@@ -94,6 +95,18 @@ impl LedPartition {
             status.detail = Some(error.to_owned());
         }
         Some(status)
+    }
+
+    /// An empty log has no epoch that shows whether it was cut. If such a replica has missed a cut and is elected, it
+    /// continues at its own end. Without a cut below it, a later start is this cluster's retention before a reversal.
+    fn missing_offsets(&self, log_start: Offset) -> u64 {
+        let mut cuts = self.topic.cuts.iter();
+        let starts_after_cut = cuts.any(|it| it.applies_to(self.index()) && it.offset < log_start);
+
+        if self.topic.is_promoted() || !starts_after_cut {
+            return 0;
+        }
+        self.copier.lock().offsets_missing_before(log_start)
     }
 
     fn describe_promotion(&self, status: &mut PartitionStatus) {

@@ -25,9 +25,19 @@ pub(super) struct RemoteLog<'a> {
     pub(super) admin: &'a Admin,
     pub(super) topic: &'a str,
     pub(super) index: PartitionIndex,
+    /// How errors name the cluster.
+    cluster: &'static str,
 }
 
 impl<'a> RemoteLog<'a> {
+    pub(super) fn on_this_cluster(admin: &'a Admin, topic: &'a str, index: PartitionIndex) -> Self {
+        Self { admin, topic, index, cluster: "this cluster" }
+    }
+
+    pub(super) fn on_source(admin: &'a Admin, topic: &'a str, index: PartitionIndex) -> Self {
+        Self { admin, topic, index, cluster: "the source" }
+    }
+
     /// From the log start offset to the high watermark.
     pub(super) async fn offsets(self) -> Result<Range<Offset>, Failure> {
         Ok(self.offset(OffsetSpec::Earliest).await?..self.offset(OffsetSpec::Latest).await?)
@@ -44,7 +54,8 @@ impl<'a> RemoteLog<'a> {
     }
 
     fn failure(self, reason: &str) -> Failure {
-        Failure::new(Exit::Failed, format!("cannot read {}-{}: {reason}", self.topic, self.index))
+        let Self { topic, index, cluster, .. } = self;
+        Failure::new(Exit::Failed, format!("cannot read {topic}-{index} on {cluster}: {reason}"))
     }
 
     pub(super) fn read(self, offsets: Range<Offset>) -> BatchReader<'a> {

@@ -192,7 +192,7 @@ async fn check_topics(source: &Admin, topics: &[TopicMetadata], report: &mut Che
             let online = topic.partitions.iter().find(|it| it.leader.is_some());
             let Some(index) = online.map(|it| it.index) else { return Ok(()) };
 
-            let log = RemoteLog { admin: source, topic: &topic.name, index };
+            let log = RemoteLog::on_source(source, &topic.name, index);
             match log.fetch(log.offsets().await?.end, 1).await {
                 Err(error) if !error.is_retriable() => Err(Failure::from(error)),
                 _ => Ok(()),

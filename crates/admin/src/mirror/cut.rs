@@ -21,7 +21,7 @@ use super::report::{MirrorReport, TopicReport, partition_name};
 use super::topics::{TopicChanges, TopicFilter, alter_topics, has_flag};
 use super::verify::{COMPARISONS_MAX, log_pair, may_be_compacted};
 use crate::text::abbreviate_list;
-use crate::{Exit, Failure, Reporter};
+use crate::{Exit, Failure, Progress, Reporter, Task};
 
 pub(super) const TIERED: &str = "remote.storage.enable";
 
@@ -133,7 +133,7 @@ impl PartitionCut {
 
     /// A cut of the whole log. All of it is compared, because a mirror that could not verify its last batch may have
     /// continued after a divergence.
-    async fn plan_new_copy(logs: LogPair<'_>) -> Result<Self, Failure> {
+    async fn plan_new_copy(logs: LogPair<'_>, progress: &dyn Progress) -> Result<Self, Failure> {
         let ours = logs.mirror.offsets().await?;
         let theirs = logs.source.offsets().await?;
 
@@ -141,7 +141,8 @@ impl PartitionCut {
         let start = ours.start.max(theirs.start).min(end);
 
         // The source may have compacted the log under an earlier config.
-        let compared = LogPair { is_compacted: true, ..logs }.compare(start..end, None).await?;
+        let logs = LogPair { is_compacted: true, ..logs };
+        let compared = logs.compare(start..end, Some(progress)).await?;
 
         // Compaction may have removed the source's first batches after a divergence.
         let has_diverged = compared.difference.is_some() || theirs.end < ours.end;
@@ -160,14 +161,16 @@ impl PartitionCut {
         status: &PartitionStatus,
         is_tiered: bool,
         copies_again: bool,
+        progress: &dyn Progress,
     ) -> Result<Self, Failure> {
         if !status.stop_reason.is_some_and(StopReason::is_changed_history) {
-            return Self::plan_new_copy(logs).await;
+            return Self::plan_new_copy(logs, progress).await;
         }
 
         let mut cut = Self::plan(logs, None, is_tiered).await?;
         if copies_again {
-            cut.diverges_at = cut.diverges_at.min(Self::plan_new_copy(logs).await?.diverges_at);
+            let new_copy = Self::plan_new_copy(logs, progress).await?;
+            cut.diverges_at = cut.diverges_at.min(new_copy.diverges_at);
             cut.copies_again = true;
         }
         Ok(cut)
@@ -328,7 +331,11 @@ impl CutPlan {
 
         let is_compacted = may_be_compacted(admin, name).await?;
         let is_tiered = has_flag(admin, name, TIERED).await?;
+        let offsets = partitions.iter().map(|it| it.high_watermark.saturating_sub(it.log_start));
+        let progress = options.reporter.start(Task::Mirror, offsets.sum());
+
         let cuts = concurrently(partitions, COMPARISONS_MAX, |status| {
+            let progress = &*progress;
             Box::pin(async move {
                 let logs = log_pair(admin, source, status, is_compacted);
                 if is_recreated {
@@ -337,8 +344,14 @@ impl CutPlan {
                     return Ok(PartitionCut::whole(logs, &ours, &theirs));
                 }
 
-                match PartitionCut::plan_resync(logs, status, is_tiered, options.copies_again).await
-                {
+                let planned = PartitionCut::plan_resync(
+                    logs,
+                    status,
+                    is_tiered,
+                    options.copies_again,
+                    progress,
+                );
+                match planned.await {
                     Ok(cut) => Ok(cut),
                     Err(failure) => {
                         PartitionCut::plan_without_comparison(logs, failure, options).await
@@ -346,7 +359,10 @@ impl CutPlan {
                 }
             })
         });
-        self.partitions.extend(cuts.await.into_iter().collect::<Result<Vec<_>, Failure>>()?);
+        let cuts = cuts.await;
+        progress.finish();
+
+        self.partitions.extend(cuts.into_iter().collect::<Result<Vec<_>, Failure>>()?);
         Ok(())
     }
 

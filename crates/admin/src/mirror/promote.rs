@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::definition::{self, POLL_INTERVAL};
 use super::fence::Fence;
-use super::report::{MirrorReport, fetch_report};
+use super::report::{MirrorReport, describe_missing_offsets, fetch_report, group_partitions};
 use super::topics::{TopicFilter, alter_topics};
 use crate::text::abbreviate_list;
 use crate::{Exit, Failure, Reporter};
@@ -182,7 +182,12 @@ pub async fn fail_over(
     gap: u32,
 ) -> Result<PromotionReport, Failure> {
     let offsets_age_ms = report.sync.as_ref().and_then(|it| it.offsets_age_ms);
-    let warnings = promotion_warnings(&report);
+    let mut warnings = promotion_warnings(&report);
+    let selected = select_unpromoted(&report, filter)?;
+    let partitions =
+        selected.iter().filter_map(|it| report.topic(it)).flat_map(|it| &it.partitions);
+    warnings.extend(group_partitions(partitions, |it| Some(((), describe_missing_offsets(it)?))));
+
     if filter.is_all() {
         definition::set(admin, &report.name, "closed", Some("true")).await?;
     }

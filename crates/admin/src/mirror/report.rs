@@ -1,27 +1,27 @@
 //! Combines what the brokers report about a mirror.
 
+mod findings;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use ottla_client::{Admin, ClientError, ConfigResource, ResourceType};
 use ottla_mirror::{
-    GroupState, LateWrite, MirrorStatus, PartitionState, PartitionStatus, STATUS_KEY, StopReason,
-    SyncStatus, TopicStatus,
+    MirrorStatus, PartitionState, PartitionStatus, STATUS_KEY, SyncStatus, TopicStatus,
 };
 use ottla_types::NodeId;
 use serde::Serialize;
 use tokio::time::Instant;
 
+pub(super) use self::findings::describe_missing_offsets;
+use self::findings::{find_problems, find_warnings};
 use super::definition::{Definition, list_definitions, unknown_mirror};
 use crate::text::abbreviate_list;
 use crate::{Exit, Failure};
 
 /// A broker that hangs must not delay a failover.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(3);
-/// Group offsets are normally a few seconds old.
-const OFFSETS_AGE_MAX_MS: u64 = 60_000;
-const STALE_WARNING_PERCENT: u64 = 50;
 
 /// The state of a mirror.
 #[derive(Clone, Debug, Serialize)]
@@ -301,151 +301,6 @@ pub(super) fn group_partitions<'a, K: Ord>(
         .into_values()
         .map(|(names, text)| format!("{}: {text}", abbreviate_list(&names)))
         .collect()
-}
-
-fn find_problems(report: &MirrorReport) -> Vec<String> {
-    let name = &report.name;
-    let is_copying = report.state == "active";
-    let mut problems = Vec::from_iter(
-        report.broker_errors.iter().map(|(id, error)| format!("broker {id} {error}")),
-    );
-
-    problems.extend(group_partitions(report.copied_partitions(), |it| {
-        let detail = it.detail.clone().unwrap_or_default();
-        match it.state {
-            PartitionState::Stopped => {
-                let reason = it.stop_reason.unwrap_or(StopReason::Other).name();
-                let advice = stop_advice(name, it.stop_reason);
-                Some((reason.to_owned(), format!("stopped ({reason}): {detail}. {advice}")))
-            }
-            PartitionState::Waiting
-                if !report.broker_errors.values().any(|error| error.ends_with(&detail)) =>
-            {
-                Some((detail.clone(), detail))
-            }
-            PartitionState::Unknown => Some((detail.clone(), detail)),
-            _ => None,
-        }
-    }));
-    problems.extend(group_partitions(report.copied_partitions(), |it| {
-        let is_at_risk = it.stale_percent.is_some_and(|percent| percent >= STALE_WARNING_PERCENT) && it.log_start < it.log_end;
-        is_at_risk.then(|| ((), "behind for more than half of the source's delete.retention.ms; after all of it, the partition may have to be copied again".to_owned()))
-    }));
-
-    let Some(sync) = &report.sync else {
-        if is_copying {
-            problems
-                .push("no broker reports that it syncs the topics and group offsets".to_owned());
-        }
-        return problems;
-    };
-    if is_copying {
-        problems.extend(
-            sync.error.iter().map(|error| {
-                format!("cannot sync topics, configs, group offsets or ACLs: {error}")
-            }),
-        );
-    }
-    if is_copying
-        && sync.error.is_none()
-        && sync.offsets_age_ms.unwrap_or(sync.running_ms) > OFFSETS_AGE_MAX_MS
-    {
-        let reason = sync
-            .offsets_wait_for
-            .as_ref()
-            .map(|it| format!("; they wait for the records or transactions of {it}"));
-        problems.push(format!(
-            "the group offsets are more than a minute old{}",
-            reason.unwrap_or_default()
-        ));
-    }
-
-    let failed = sync.groups.iter().filter(|(_, it)| it.state == GroupState::Failed && is_copying);
-    problems.extend(failed.take(5).map(|(id, it)| {
-        format!(
-            "cannot copy the offsets of group {id}: {}",
-            it.error.as_deref().unwrap_or_default()
-        )
-    }));
-    if is_copying {
-        for (topic, reason) in sync.skipped_topics.iter().take(5) {
-            problems.push(format!("topic {topic} is not mirrored: {reason}. To accept that, run `ottla mirror alter {name}` with --exclude"));
-        }
-    }
-
-    let describe = |it: &LateWrite| {
-        let partition =
-            report.topic(&it.topic).and_then(|topic| topic.partitions.get(it.partition as usize));
-        let first =
-            partition.and_then(|it| it.promotion_offset).map(|it| format!(" from offset {it}"));
-        format!("{}-{} ({}{})", it.topic, it.partition, it.offsets, first.unwrap_or_default())
-    };
-    let late = Vec::from_iter(sync.late_writes.iter().map(describe));
-    if !late.is_empty() {
-        problems.push(format!(
-            "the source has offsets that were not copied before the promotion: {}. Stop its producers; `ottla mirror reverse` saves such records of an Ottla cluster",
-            abbreviate_list(&late)
-        ));
-    }
-    problems
-}
-
-fn stop_advice(mirror: &str, reason: Option<StopReason>) -> String {
-    match reason {
-        Some(StopReason::Deleted) => format!(
-            "Keep the copy with `ottla mirror failover {mirror} --topic NAME`, or delete the topic"
-        ),
-        Some(StopReason::Corrupt) => {
-            "Repair the source, or delete its records up to that batch".to_owned()
-        }
-        Some(StopReason::Stale) => format!("Copy it again with `ottla mirror resync {mirror}`"),
-        _ => format!(
-            "Follow the source with `ottla mirror resync {mirror}`, or keep the copy with `ottla mirror failover {mirror} --topic NAME`"
-        ),
-    }
-}
-
-fn find_warnings(report: &MirrorReport) -> Vec<String> {
-    let all = || report.topics.iter().flat_map(|it| &it.partitions);
-    let mut warnings = group_partitions(all(), |it| {
-        (it.lost_offsets > 0)
-            .then(|| ((), "the source has deleted records before they were copied".to_owned()))
-    });
-    warnings.extend(group_partitions(report.copied_partitions(), |it| {
-        it.is_unverified.then(|| {
-            ((), "unverified, because the last mirrored batch could not be compared with the source's".to_owned())
-        })
-    }));
-
-    let held = Vec::from_iter(
-        report.topics.iter().filter(|it| it.metadata.holds_producers).map(|it| it.topic.clone()),
-    );
-    if !held.is_empty() {
-        warnings.push(format!(
-            "the producers of {} are held for a promotion; `ottla mirror resume` ends that",
-            abbreviate_list(&held)
-        ));
-    }
-
-    if report.state == "promoted" {
-        return warnings;
-    }
-    let Some(sync) = &report.sync else { return warnings };
-    warnings.extend(sync.warnings.iter().cloned());
-    if sync.partitions_not_awaited > 0 {
-        warnings.push("group offsets do not wait for stopped and paused partitions, so a failover may skip records that applications wrote to those".to_owned());
-    }
-
-    let split = Vec::from_iter(
-        sync.groups.iter().filter(|(_, it)| it.still_commits_on_source).map(|(id, _)| id.clone()),
-    );
-    if !split.is_empty() {
-        warnings.push(format!(
-            "these groups have moved to this cluster, but still commit on the source: {}",
-            abbreviate_list(&split)
-        ));
-    }
-    warnings
 }
 
 #[cfg(test)]

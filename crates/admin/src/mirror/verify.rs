@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::batches::RemoteLog;
 use super::compare::LogPair;
-use super::report::MirrorReport;
+use super::report::{MirrorReport, describe_missing_offsets};
 use super::topics::TopicFilter;
 use super::{CONCURRENCY, concurrently};
 use crate::{Exit, Failure, Progress, Reporter, Task};
@@ -44,7 +44,7 @@ pub struct VerifiedPartition {
     pub identical_batches: u64,
     /// The number of batches that compaction has changed or removed on one side.
     pub compacted_batches: u64,
-    /// The first difference, or why the partition could not be compared.
+    /// The first difference, the source's first records that are missing, or why the partition could not be compared.
     pub problem: Option<String>,
 }
 
@@ -95,6 +95,9 @@ pub async fn verify(
                 if let Err(failure) = compare(located, &mut result, progress).await {
                     result.problem = Some(format!("not compared: {failure}"));
                 }
+                if result.problem.is_none() && result.older_on_source > 0 {
+                    result.problem = describe_missing_offsets(status);
+                }
                 result
             })
         });
@@ -110,8 +113,13 @@ pub(super) fn log_pair<'a>(
     status: &'a PartitionStatus,
     is_compacted: bool,
 ) -> LogPair<'a> {
-    let mirror = RemoteLog { admin, topic: &status.topic, index: PartitionIndex(status.partition) };
-    LogPair { mirror, source: RemoteLog { admin: source, ..mirror }, is_compacted }
+    let index = PartitionIndex(status.partition);
+
+    LogPair {
+        mirror: RemoteLog::on_this_cluster(admin, &status.topic, index),
+        source: RemoteLog::on_source(source, &status.topic, index),
+        is_compacted,
+    }
 }
 
 /// Whether this cluster or, as far as it knows, the source compacts the topic.

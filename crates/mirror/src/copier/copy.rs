@@ -21,6 +21,7 @@ impl Copier {
             return None;
         }
 
+        self.source_start = self.source_start.max(Some(log_start));
         self.progress.source_end = Some((high_watermark, sent.wall));
         if high_watermark < self.log.end {
             self.on_shorter_source(high_watermark, sent);

@@ -218,7 +218,7 @@ fn whole_batch_with_another_checksum_is_a_divergence_unless_the_source_is_known_
         let mut model = Model::new(true);
         let rules = CopyRules { delete_retention: retention, ..CopyRules::default() };
         model.copier.set_rules(rules, model.now.wall);
-        model.delete_retention = retention.filter(|_| is_known);
+        model.delete_retention = if is_known { retention } else { None };
         model.source.push(model.epoch, 0);
         model.settle();
 

@@ -15,6 +15,7 @@ impl Copier {
         }
 
         self.log = log;
+        self.source_start = Some(source.start);
         self.progress.source_end = Some((source.end, sent.wall));
         self.last_epoch.take_if(|(_, offset)| log.end < *offset);
         self.last_batch.take_if(|(offset, _)| log.end != *offset);

@@ -32,7 +32,7 @@ pub(super) async fn save_records(
     sink: &mut dyn RecordSink,
     report: &mut CutReport,
 ) -> Result<(), Failure> {
-    let log = RemoteLog { admin, topic: &cut.topic, index: PartitionIndex(cut.partition) };
+    let log = RemoteLog::on_this_cluster(admin, &cut.topic, PartitionIndex(cut.partition));
     let saves_oldest = cut.discards_older();
     let first =
         cut.aborted_on_source.iter().map(|it| it.first_offset).fold(cut.diverges_at, u64::min);

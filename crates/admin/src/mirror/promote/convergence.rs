@@ -9,7 +9,9 @@ use tokio::time::Instant;
 
 use super::{PromoteOptions, select_unpromoted};
 use crate::mirror::definition::{POLL_INTERVAL, Settings, SyncRequest};
-use crate::mirror::report::{MirrorReport, fetch_report, group_partitions, partition_name};
+use crate::mirror::report::{
+    MirrorReport, describe_missing_offsets, fetch_report, group_partitions, partition_name,
+};
 use crate::text::abbreviate_list;
 use crate::{Exit, Failure, Reporter};
 
@@ -78,7 +80,7 @@ fn rejection(mirror: &str, obstacles: &[String]) -> Failure {
     ))
 }
 
-/// Waiting does not help a partition that has stopped or is paused.
+/// Waiting does not help a partition that has stopped, is paused, or lacks the source's first records.
 fn reject_if_hopeless(
     report: &MirrorReport,
     partitions: &[&PartitionStatus],
@@ -93,6 +95,9 @@ fn reject_if_hopeless(
         _ if is_paused(it) => Some((false, "paused".to_owned())),
         _ => None,
     });
+    obstacles.extend(group_partitions(partitions.iter().copied(), |it| {
+        Some(((), describe_missing_offsets(it)?))
+    }));
     if report.definition.config.is_paused {
         obstacles.push("the mirror is paused".to_owned());
     }

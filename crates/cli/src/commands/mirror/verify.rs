@@ -79,7 +79,7 @@ impl Render for VerifyReport {
                 pluralize(self.partitions.len(), "partition")
             )),
             count => text.line(format!(
-                "{count} of {} differ or could not be compared.",
+                "Found a problem in {count} of {}.",
                 pluralize(self.partitions.len(), "partition")
             )),
         }

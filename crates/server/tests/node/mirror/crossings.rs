@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use ottla_sim_os::Control;
 use ottla_testkit::{JsonClient, Node, TempDir, copy_tree, wait_until};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{Clusters, TIMEOUT, advance, ensure_records, records};
 use crate::feature_pairs::tiering::{TIERED, tiering_options, wait_until_remote};
@@ -171,25 +171,66 @@ fn check_follower_that_is_empty_at(offset: usize) -> Result<()> {
     ensure_records(&follower, "t", "0:w 1:x 2:y 3:z")
 }
 
+const GAP: &str = "the copy starts at offset 2, but the source at 0";
+
 #[test]
-fn gap_of_an_empty_leader_that_has_missed_a_cut_is_reported_and_repaired() -> Result<()> {
+fn gap_of_a_leader_that_has_missed_a_cut_blocks_a_promotion_until_it_is_repaired() -> Result<()> {
     simulated!();
 
-    let (_controller, mut clusters, mut follower) = cut_without_follower_that_is_empty_at(2)?;
+    let (_controller, clusters) = elect_empty_replica_that_has_missed_a_cut()?;
+    clusters.expect_failure("mirror promote old --yes", 7, GAP)?;
+    for command in ["status", "verify"] {
+        let output = run_line(clusters.target.bootstrap(), &format!("mirror {command} old"), "")?;
+        ensure!(output.code == Some(10) && output.stdout.contains(GAP), "{output:?}");
+    }
+
+    clusters.target.ottla("mirror resync old -t t --copy-again --yes", "")?;
+    clusters.catch_up()?;
+    clusters.target.ottla("mirror promote old --yes", "")?;
+    ensure_records(&clusters.target, "t", "0:w 1:x 2:y 3:z")
+}
+
+#[test]
+fn gap_of_a_leader_that_has_missed_a_cut_is_reported_by_a_failover() -> Result<()> {
+    simulated!();
+
+    let (_controller, mut clusters) = elect_empty_replica_that_has_missed_a_cut()?;
+    clusters.source.stop()?;
+
+    let output = clusters.target.ottla("mirror failover old --yes", "")?;
+    ensure!(output.contains(GAP), "{output}");
+    Ok(())
+}
+
+#[test]
+fn gap_of_a_leader_that_has_missed_a_cut_can_be_accepted_or_deleted_on_the_source() -> Result<()> {
+    simulated!();
+
+    let (_controller, clusters) = elect_empty_replica_that_has_missed_a_cut()?;
+    clusters.target.ottla("mirror alter old --own-retention", "")?;
+    clusters.catch_up()?;
+    clusters.target.ottla("mirror verify old", "")?;
+
+    clusters.target.ottla("mirror alter old --own-retention=false", "")?;
+    clusters.source.ottla("topic trim t --before 2 --yes", "")?;
+    clusters.catch_up()?;
+    clusters.target.ottla("mirror promote old --yes", "")?;
+    ensure_records(&clusters.target, "t", "2:y 3:z")
+}
+
+/// Returns the controller and the clusters.
+fn elect_empty_replica_that_has_missed_a_cut() -> Result<(Node, Clusters)> {
+    let (controller, mut clusters, mut follower) = cut_without_follower_that_is_empty_at(2)?;
     clusters.target.ottla("topic alter t -c unclean.leader.election.enable=true", "")?;
     clusters.target.stop()?;
 
     follower.restart()?;
     clusters.target = follower;
-    clusters.catch_up()?;
 
-    let verified: Value =
-        serde_json::from_str(&clusters.target.ottla("mirror verify old --json", "")?)?;
-    ensure!(verified["partitions"][0]["older_on_source"] == 2, "{verified}");
-
-    clusters.target.ottla("mirror resync old -t t --copy-again --yes", "")?;
-    clusters.catch_up()?;
-    ensure_records(&clusters.target, "t", "0:w 1:x 2:y 3:z")
+    wait_until("the copy of the last records", TIMEOUT, || {
+        records(&clusters.target, "t").is_ok_and(|it| it == "2:y 3:z")
+    })?;
+    Ok((controller, clusters))
 }
 
 #[test]
