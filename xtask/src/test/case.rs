@@ -121,6 +121,7 @@ impl TestCase {
             .env_remove(SHORT_RUN_VARIABLE)
             // The developer's own cluster must not become the default of a command under test.
             .env_remove("OTTLA_BROKERS")
+            .env_remove("OTTLA_CLIENT_CONFIG")
             .env_remove("OTTLA_PROFILE")
             .envs(self.environment.iter().cloned())
             .stdin(Stdio::null())

@@ -44,18 +44,24 @@ impl<'a> RemoteLog<'a> {
     }
 
     async fn offset(self, spec: OffsetSpec) -> Result<Offset, Failure> {
-        let found = self
-            .admin
-            .list_offsets(self.topic, &[self.index], spec)
-            .await?
-            .remove(&self.index)
-            .transpose()?;
+        let listed = self.admin.list_offsets(self.topic, &[self.index], spec).await;
+        let found = listed.map_err(|error| self.locate(error))?.remove(&self.index);
+
+        let found = found.transpose().map_err(|error| self.locate(error))?;
         found.and_then(|it| it.offset).ok_or_else(|| self.failure("the leader has sent no offset"))
     }
 
     fn failure(self, reason: &str) -> Failure {
+        self.locate(Failure::new(Exit::Failed, reason))
+    }
+
+    /// Adds the partition and the cluster to an error.
+    fn locate(self, error: impl Into<Failure>) -> Failure {
         let Self { topic, index, cluster, .. } = self;
-        Failure::new(Exit::Failed, format!("cannot read {topic}-{index} on {cluster}: {reason}"))
+        let failure = error.into();
+
+        let message = format!("cannot read {topic}-{index} on {cluster}: {}", failure.message);
+        Failure { message, ..failure }
     }
 
     pub(super) fn read(self, offsets: Range<Offset>) -> BatchReader<'a> {
@@ -156,9 +162,9 @@ impl BatchReader<'_> {
                 }
                 Err(error) if error.is_retriable() => {
                     client.forget_topic(self.log.topic);
-                    error.into()
+                    self.log.locate(error)
                 }
-                Err(error) => return Err(error.into()),
+                Err(error) => return Err(self.log.locate(error)),
             };
 
             if start.elapsed() > client.options().api_timeout {

@@ -1,12 +1,12 @@
 //! Discards the records that a source does not have, so that a mirror can follow it again.
 //!
-//! The records are saved first, and group offsets are lowered before the cut, so the steps can be interrupted and repeated.
+//! The records are saved first, and group offsets are moved before the cut, so the steps can be interrupted and repeated.
 
 mod groups;
 mod save;
 
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use ottla_client::Admin;
 use ottla_metadata::mirror::{CUT, MirrorLink, PAUSED, SOURCE};
@@ -168,7 +168,7 @@ impl PartitionCut {
         }
 
         let mut cut = Self::plan(logs, None, is_tiered).await?;
-        if copies_again {
+        if copies_again || status.missing_offsets > 0 {
             let new_copy = Self::plan_new_copy(logs, progress).await?;
             cut.diverges_at = cut.diverges_at.min(new_copy.diverges_at);
             cut.copies_again = true;
@@ -226,10 +226,11 @@ impl PartitionCut {
         }
     }
 
-    /// The largest group offset that skips none of the source's records. An offset before the source's start would be out
-    /// of range, and a consumer would reset it, by default to the end.
-    fn group_offset_limit(&self) -> Offset {
-        Offset(self.diverges_at.max(self.source_start))
+    /// The group offsets that skip none of the source's records. A new copy begins at the source's start. An earlier offset
+    /// would be out of range, and a consumer would reset it, by default to the end.
+    fn safe_group_offsets(&self) -> RangeInclusive<Offset> {
+        let first = if self.copies_again { self.source_start } else { 0 };
+        Offset(first)..=Offset(self.diverges_at.max(self.source_start))
     }
 
     /// The number of offsets that the source does not have.
@@ -257,7 +258,7 @@ impl PartitionCut {
 }
 
 impl CutPlan {
-    /// Plans the cuts of the stopped partitions.
+    /// Plans the cuts of the partitions that have stopped, or lack the source's first records.
     pub async fn for_resync(
         admin: &Admin,
         source: &Admin,
@@ -272,8 +273,11 @@ impl CutPlan {
             .iter()
             .filter_map(|name| report.topic(name))
         {
-            let is_selected =
-                |it: &&PartitionStatus| options.copies_again || it.state == PartitionState::Stopped;
+            let is_selected = |it: &&PartitionStatus| {
+                options.copies_again
+                    || it.state == PartitionState::Stopped
+                    || it.missing_offsets > 0
+            };
             let selected = Vec::from_iter(topic.partitions.iter().filter(is_selected));
             if !selected.is_empty() {
                 plan.add_topic(admin, source, report, topic, &selected, options).await?;
@@ -393,7 +397,7 @@ impl CutPlan {
         CutReport { partitions: self.partitions.clone(), dry_run: true, ..CutReport::default() }
     }
 
-    /// Saves the records to `sink`, lowers the group offsets, and cuts the partitions.
+    /// Saves the records to `sink`, moves the group offsets, and cuts the partitions.
     pub async fn execute(
         &self,
         admin: &Admin,
@@ -408,7 +412,7 @@ impl CutPlan {
             }
             report.file = sink.finish()?;
         }
-        groups::lower_offsets(admin, &self.partitions, self.is_reversal, reporter).await?;
+        groups::limit_offsets(admin, &self.partitions, self.is_reversal, reporter).await?;
 
         let topics = self.partitions.chunk_by(|one, other| one.topic == other.topic);
         for cuts in topics {

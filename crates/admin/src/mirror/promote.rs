@@ -35,6 +35,8 @@ pub struct PromoteOptions {
     pub holds_producers: bool,
     /// Whether groups whose offsets cannot be copied are accepted.
     pub skips_groups: bool,
+    /// Whether partitions that lack the source's first records are accepted.
+    pub skips_earlier: bool,
     /// A client of the source, if writes there are to be denied.
     pub fence: Option<Admin>,
 }
@@ -87,7 +89,7 @@ pub async fn promote(
 
         let converged = prepare(admin, &report, &topics, options, reporter).await;
         let converged = converged.map_err(|failure| after_promotion_of(&promoted, failure))?;
-        warnings = promotion_warnings(&converged);
+        warnings = promotion_warnings(&converged, &options.topics)?;
 
         // A topic that was found meanwhile gets its fence or hold in the next round.
         let mut ready = select_unpromoted(&converged, &options.topics)?;
@@ -182,12 +184,7 @@ pub async fn fail_over(
     gap: u32,
 ) -> Result<PromotionReport, Failure> {
     let offsets_age_ms = report.sync.as_ref().and_then(|it| it.offsets_age_ms);
-    let mut warnings = promotion_warnings(&report);
-    let selected = select_unpromoted(&report, filter)?;
-    let partitions =
-        selected.iter().filter_map(|it| report.topic(it)).flat_map(|it| &it.partitions);
-    warnings.extend(group_partitions(partitions, |it| Some(((), describe_missing_offsets(it)?))));
-
+    let warnings = promotion_warnings(&report, filter)?;
     if filter.is_all() {
         definition::set(admin, &report.name, "closed", Some("true")).await?;
     }
@@ -204,10 +201,16 @@ pub async fn fail_over(
 }
 
 /// What the promoted topics lack, according to the last report before the promotion.
-fn promotion_warnings(report: &MirrorReport) -> Vec<String> {
+fn promotion_warnings(report: &MirrorReport, filter: &TopicFilter) -> Result<Vec<String>, Failure> {
     let mut warnings = report.warnings.clone();
     warnings.retain(|it| !it.contains("are held"));
-    let Some(sync) = &report.sync else { return warnings };
+
+    let selected = select_unpromoted(report, filter)?;
+    let partitions =
+        selected.iter().filter_map(|it| report.topic(it)).flat_map(|it| &it.partitions);
+    warnings.extend(group_partitions(partitions, |it| Some(((), describe_missing_offsets(it)?))));
+
+    let Some(sync) = &report.sync else { return Ok(warnings) };
 
     let skipped = Vec::from_iter(sync.skipped_topics.keys().cloned());
     if !skipped.is_empty() {
@@ -217,7 +220,7 @@ fn promotion_warnings(report: &MirrorReport) -> Vec<String> {
         let text = "the source has shown no group offsets; if it has any, the mirror's user lacks Describe on the groups";
         warnings.push(text.to_owned());
     }
-    warnings
+    Ok(warnings)
 }
 
 async fn remove_source(admin: &Admin, topics: Vec<String>, gap: u32) -> Result<(), Failure> {

@@ -64,8 +64,15 @@ impl ControllerOperation<'_> {
                 requested.insert(OWN_EPOCH.to_owned(), Some(epoch.to_string()));
                 requested.extend(MIRROR_ONLY.map(|name| (name.to_owned(), None)));
             }
-            (Some(Some(_)), _) => {
+            (Some(Some(_)), current) => {
                 requested.extend([PROMOTED, OWN_EPOCH, GAP].map(|name| (name.to_owned(), None)));
+
+                if let Some(promoted) = current.filter(|it| it.is_promoted() && !it.cuts.is_empty())
+                {
+                    requested
+                        .entry(CUT.to_owned())
+                        .or_insert_with(|| pending_cuts(topic, &promoted));
+                }
             }
             _ => {}
         }
@@ -153,6 +160,20 @@ pub(super) fn check_mirror_topic_configs(configs: &BTreeMap<String, String>) -> 
     Ok(())
 }
 
+/// The cuts that stay when a promoted topic becomes a mirror again. Its log may now start after its source's, which
+/// would look like a missed cut.
+fn pending_cuts(topic: &TopicImage, promoted: &MirrorTopic) -> Option<String> {
+    let pending = promoted.cuts.iter().filter(|cut| !is_in_sync(topic, cut));
+    let text = Vec::from_iter(pending.map(Cut::to_string)).join(",");
+    (!text.is_empty()).then_some(text)
+}
+
+/// Whether all replicas of the cut's partitions are in the ISR.
+fn is_in_sync(topic: &TopicImage, cut: &Cut) -> bool {
+    let mut partitions = topic.partitions.iter().filter(|(index, _)| cut.applies_to(**index));
+    partitions.all(|(_, state)| state.isr.len() == state.replicas.len())
+}
+
 /// The stored list of cuts after a request. An earlier cut is dropped once a new one replaces it and every replica is
 /// in sync; otherwise a replica may still need it.
 fn merge_cuts(
@@ -169,13 +190,11 @@ fn merge_cuts(
         )));
     };
 
-    let is_in_sync = |cut: &Cut| {
-        let mut partitions = topic.partitions.iter().filter(|(index, _)| cut.applies_to(**index));
-        partitions.all(|(_, state)| state.isr.len() == state.replicas.len())
-    };
     let is_replaced = |old: &Cut| {
         let covers = |new: &&Cut| new.partition.is_none() || new.partition == old.partition;
-        new.iter().find(covers).is_some_and(|new| new.offset <= old.offset || is_in_sync(old))
+        new.iter()
+            .find(covers)
+            .is_some_and(|new| new.offset <= old.offset || is_in_sync(topic, old))
     };
 
     let kept = current.iter().flat_map(|it| &it.cuts).filter(|old| !is_replaced(old));

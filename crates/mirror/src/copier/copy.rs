@@ -74,10 +74,7 @@ impl Copier {
         let first = records.batches.first().map(|batch| batch.header().base_offset);
 
         if let Some(first) = first.filter(|first| *first < end) {
-            self.on_corruption(
-                &format!("it starts at offset {first}, before the mirror's end"),
-                sent.mono,
-            );
+            self.on_overlapping_batch(first, sent);
             return None;
         }
 
@@ -108,6 +105,19 @@ impl Copier {
 
         let has_effect = end < new_end || (self.log.start < log_start && from == end);
         has_effect.then_some(Append { end, restart_at, batches: records.batches, log_start })
+    }
+
+    /// Handles a batch that starts before the log's end. An empty log had no batch to verify, so its history may differ.
+    fn on_overlapping_batch(&mut self, first: Offset, now: Now) {
+        let reason = format!("it starts at offset {first}, before the mirror's end");
+
+        if self.log.has_records() {
+            self.on_corruption(&reason, now.mono);
+        } else {
+            let detail =
+                format!("the source has another batch at offset {}: {reason}", self.log.end);
+            self.halt(StopReason::Diverged, detail, now.mono);
+        }
     }
 
     /// Returns false if the source's gap may be a tombstone or marker for a record that the log has.
@@ -143,8 +153,10 @@ impl Copier {
             }
         };
 
-        // Offsets that precede the first copy are not lost.
-        let lost = if append.end > Offset::ZERO { from.since(append.end) } else { 0 };
+        // Offsets that precede the first copy are not lost. It may have been interrupted after the restart at its batch.
+        let was_restarted = !self.log.has_records() && append.restart_at.is_none();
+        let is_first_copy = append.end == Offset::ZERO || was_restarted;
+        let lost = if is_first_copy { 0 } else { from.since(append.end) };
         self.progress.lost_offsets += lost;
 
         let last = append.batches.last().map(Batch::header);

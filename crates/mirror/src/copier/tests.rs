@@ -210,6 +210,49 @@ fn raised_retention_applies_only_after_the_mirror_has_caught_up() {
     }
 }
 
+/// A source with one batch at the offsets 3 to 5, and an empty mirror that ends at `end`.
+fn empty_mirror_at(end: u64) -> Model {
+    let mut model = Model::new(true);
+    model.source.push(model.epoch, 2);
+    model.source.push(model.epoch, 2);
+    model.source.batches.remove(0);
+    model.source.start = Offset(3);
+
+    model.mirror = Log { start: Offset(end), end: Offset(end), batches: Vec::new() };
+    model
+}
+
+#[test]
+fn empty_log_that_ends_inside_a_batch_of_the_source_has_diverged() {
+    let mut model = empty_mirror_at(4);
+    model.settle();
+
+    assert_eq!(model.copier.stop().map(|it| it.reason), Some(StopReason::Diverged));
+}
+
+#[test]
+fn first_copy_that_was_interrupted_after_its_restart_loses_nothing() {
+    let mut model = empty_mirror_at(3);
+    model.source.start = Offset(5);
+    model.settle();
+
+    assert_eq!((model.mirror.end, model.copier.progress.lost_offsets), (Offset(6), 0));
+}
+
+#[test]
+fn offsets_before_the_log_are_missing_unless_the_rules_allow_a_later_start() {
+    let own_retention = CopyRules { has_own_retention: true, ..CopyRules::default() };
+    let start = CopyRules { start: Some(Timestamp(1)), ..CopyRules::default() };
+
+    for (rules, missing) in [(CopyRules::default(), 3), (own_retention, 0), (start, 0)] {
+        let mut model = empty_mirror_at(6);
+        model.copier.set_rules(rules, model.now.wall);
+        model.settle();
+
+        assert_eq!(model.copier.offsets_missing_before(model.mirror.start), missing);
+    }
+}
+
 #[test]
 fn whole_batch_with_another_checksum_is_a_divergence_unless_the_source_is_known_to_compact() {
     let retention = Some(Duration::from_secs(86_400));

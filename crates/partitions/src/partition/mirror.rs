@@ -211,10 +211,11 @@ impl<S: Storage> Partition<S> {
                 .iter()
                 .filter(|it| it.applies_to(index) && replica.needs_cut(it.offset, it.epoch));
             let offset = pending.map(|cut| cut.offset).min()?;
-            (!replica.log().is_failed()).then(|| (offset, replica.log().log_start_offset()))
+            (!replica.log().is_failed()).then(|| (offset, replica.log().local_log_start_offset()))
         })??;
 
-        // No record is left, and the source's log may start anywhere before.
+        // No record is left, also in a tiered log. The source's log may start anywhere before, and the log start offset
+        // may be inside one of its batches.
         Some(if offset < start { Offset::ZERO } else { offset })
     }
 

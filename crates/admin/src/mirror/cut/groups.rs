@@ -1,6 +1,7 @@
-//! Lowers the group offsets that a cut would leave beyond the common records. They would skip the source's new ones.
+//! Moves the group offsets that a cut would leave beyond the common records, or before the log. Either would skip records.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use ottla_client::{Admin, ClientError};
 use ottla_group::{MIRROR_RETENTION, MIRROR_TAKEOVER_RETENTION};
@@ -11,10 +12,10 @@ use super::PartitionCut;
 use crate::mirror::{CONCURRENCY, concurrently};
 use crate::{Failure, Reporter};
 
-type Limits = BTreeMap<PartitionName, Offset>;
+type Limits = BTreeMap<PartitionName, RangeInclusive<Offset>>;
 
 /// In a reversal, it also hands all offsets in these partitions over to the mirror, which leaves a client's commits alone.
-pub(super) async fn lower_offsets(
+pub(super) async fn limit_offsets(
     admin: &Admin,
     cuts: &[PartitionCut],
     is_reversal: bool,
@@ -22,7 +23,7 @@ pub(super) async fn lower_offsets(
 ) -> Result<(), Failure> {
     let limits: Limits = cuts
         .iter()
-        .map(|it| ((it.topic.clone(), PartitionIndex(it.partition)), it.group_offset_limit()))
+        .map(|it| ((it.topic.clone(), PartitionIndex(it.partition)), it.safe_group_offsets()))
         .collect();
     let limits = &limits;
 
@@ -30,7 +31,7 @@ pub(super) async fn lower_offsets(
         Box::pin(async move {
             let result = match group.kind.eq_ignore_ascii_case("share") {
                 true => reset_share_group(admin, &group.id, limits, is_reversal).await,
-                false => lower_group(admin, &group.id, limits, is_reversal).await,
+                false => limit_group(admin, &group.id, limits, is_reversal).await,
             };
             (group.id, result)
         })
@@ -53,7 +54,7 @@ pub(super) async fn lower_offsets(
     Ok(())
 }
 
-async fn lower_group(
+async fn limit_group(
     admin: &Admin,
     id: &str,
     limits: &Limits,
@@ -61,10 +62,11 @@ async fn lower_group(
 ) -> Result<(), ClientError> {
     let mut offsets = GroupOffsets::new();
     for (name, committed) in admin.group_offsets(id).await? {
-        if let Some(limit) =
-            limits.get(&name).filter(|limit| is_reversal || **limit < committed.offset)
-        {
-            offsets.insert(name, (committed.offset.min(*limit), committed.metadata));
+        let Some(safe) = limits.get(&name) else { continue };
+
+        if is_reversal || !safe.contains(&committed.offset) {
+            let offset = committed.offset.clamp(*safe.start(), *safe.end());
+            offsets.insert(name, (offset, committed.metadata));
         }
     }
     if offsets.is_empty() {
@@ -90,7 +92,7 @@ async fn reset_share_group(
 ) -> Result<(), ClientError> {
     let offsets = admin.share_group_offsets(id).await?;
     let affected = offsets.iter().filter(|(name, it)| {
-        limits.get(*name).is_some_and(|limit| is_reversal || *limit < it.start)
+        limits.get(*name).is_some_and(|safe| is_reversal || *safe.end() < it.start)
     });
 
     for topic in BTreeSet::from_iter(affected.map(|((topic, _), _)| topic)) {

@@ -58,7 +58,7 @@ pub(super) async fn wait(
         let partitions = Vec::from_iter(
             topics.iter().filter_map(|it| report.topic(it)).flat_map(|it| &it.partitions),
         );
-        reject_if_hopeless(&report, &partitions)?;
+        reject_if_hopeless(&report, &partitions, options)?;
 
         let obstacles = state.advance(admin, &report, &partitions).await?;
         if obstacles.is_empty() {
@@ -84,6 +84,7 @@ fn rejection(mirror: &str, obstacles: &[String]) -> Failure {
 fn reject_if_hopeless(
     report: &MirrorReport,
     partitions: &[&PartitionStatus],
+    options: &PromoteOptions,
 ) -> Result<(), Failure> {
     let is_paused = |it: &PartitionStatus| {
         report.topic(&it.topic).is_some_and(|topic| topic.metadata.is_paused)
@@ -95,9 +96,11 @@ fn reject_if_hopeless(
         _ if is_paused(it) => Some((false, "paused".to_owned())),
         _ => None,
     });
-    obstacles.extend(group_partitions(partitions.iter().copied(), |it| {
-        Some(((), describe_missing_offsets(it)?))
-    }));
+    if !options.skips_earlier {
+        obstacles.extend(group_partitions(partitions.iter().copied(), |it| {
+            Some(((), format!("{} (--skip-earlier accepts that)", describe_missing_offsets(it)?)))
+        }));
+    }
     if report.definition.config.is_paused {
         obstacles.push("the mirror is paused".to_owned());
     }

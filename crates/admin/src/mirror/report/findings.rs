@@ -51,12 +51,7 @@ fn partition_problems(report: &MirrorReport) -> Vec<String> {
 
     problems.extend(group_partitions(report.copied_partitions(), |it| {
         let text = describe_missing_offsets(it)?;
-        let advice = format!(
-            "Repair it with `ottla mirror resync {name} --topic NAME --copy-again`, or accept it with `ottla mirror alter \
-             {name} --own-retention`",
-            name = report.name
-        );
-        Some(((), format!("{text}. {advice}")))
+        Some(((), format!("{text}. Copy it again with `ottla mirror resync {}`", report.name)))
     }));
 
     problems.extend(group_partitions(report.copied_partitions(), |it| {

@@ -90,7 +90,9 @@ pub(super) async fn resync(session: Session<'_>, args: &ResyncArgs) -> Result<Ex
     let filter = args.selection.filter();
     let plan = CutPlan::for_resync(session.admin, &source, &report, &filter, options).await?;
     if plan.partitions.is_empty() {
-        session.terminal.info(format!("no partition of mirror {name} has stopped"));
+        session
+            .terminal
+            .info(format!("no partition of mirror {name} has stopped or lacks earlier records"));
         return Ok(Exit::Ok);
     }
 

@@ -40,6 +40,9 @@ pub(crate) struct PromoteArgs {
     /// Promote even if group offsets cannot be copied
     #[arg(long)]
     skip_groups: bool,
+    /// Promote even if a partition lacks the source's first records after a resync
+    #[arg(long)]
+    skip_earlier: bool,
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
@@ -71,6 +74,7 @@ pub(super) async fn promote(session: Session<'_>, args: &PromoteArgs) -> Result<
         timeout: Duration::from_secs(args.max_wait),
         holds_producers: args.hold,
         skips_groups: args.skip_groups,
+        skips_earlier: args.skip_earlier,
         fence: fence.transpose()?,
     };
     let topics = select_unpromoted(&report, &options.topics)?;
@@ -147,9 +151,9 @@ impl Render for PromotionReport {
 }
 
 fn describe_losses(report: &PromotionReport, text: &mut Text) {
-    let known: u64 = report.partitions.iter().filter_map(not_copied).sum();
+    let later: u64 = report.partitions.iter().filter_map(not_copied).sum();
     let aborted: usize = report.partitions.iter().map(|it| it.transactions.len()).sum();
-    text.line(format!("Lost: {known} offsets that the source was known to have, and whatever it got after it was last seen."));
+    text.line(format!("Lost: {later} offsets that the source was known to have after the copy's end, and whatever it got after it was last seen."));
 
     if aborted > 0 {
         text.line(format!(

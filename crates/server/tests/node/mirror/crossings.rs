@@ -76,6 +76,27 @@ fn remote_segments_that_a_cut_discards_are_not_served_again() -> Result<()> {
 }
 
 #[test]
+fn tiered_log_that_starts_inside_a_batch_is_copied_again_after_a_cut() -> Result<()> {
+    simulated!();
+
+    let stores = [TempDir::new("store")?, TempDir::new("store")?];
+    let clusters = start_tiered(&stores)?;
+    let Clusters { source, target } = &clusters;
+    source.ottla("produce t", "c\nd\n")?;
+    clusters.catch_up()?;
+    target.ottla("mirror failover old --yes", "")?;
+
+    source.ottla("produce t", "lost\n")?;
+    wait_until_remote(source, "t")?;
+    source.ottla("topic trim t --before 3 --yes", "")?;
+
+    let reverse = format!("mirror reverse back --source {} --yes --no-save", target.bootstrap());
+    source.ottla(&reverse, "")?;
+    super::wait_until_healthy(source.bootstrap(), "back")?;
+    ensure_records(source, "t", "0:a 1:b 2:c 3:d")
+}
+
+#[test]
 fn cut_that_would_delete_older_remote_records_needs_consent_and_saves_them() -> Result<()> {
     simulated!();
 
@@ -184,38 +205,75 @@ fn gap_of_a_leader_that_has_missed_a_cut_blocks_a_promotion_until_it_is_repaired
         ensure!(output.code == Some(10) && output.stdout.contains(GAP), "{output:?}");
     }
 
-    clusters.target.ottla("mirror resync old -t t --copy-again --yes", "")?;
+    clusters.target.ottla("mirror resync old --yes", "")?;
     clusters.catch_up()?;
     clusters.target.ottla("mirror promote old --yes", "")?;
     ensure_records(&clusters.target, "t", "0:w 1:x 2:y 3:z")
 }
 
 #[test]
-fn gap_of_a_leader_that_has_missed_a_cut_is_reported_by_a_failover() -> Result<()> {
+fn gap_of_a_leader_that_has_missed_a_cut_is_reported_when_it_is_accepted() -> Result<()> {
     simulated!();
 
-    let (_controller, mut clusters) = elect_empty_replica_that_has_missed_a_cut()?;
-    clusters.source.stop()?;
+    for command in ["promote old --skip-earlier", "failover old"] {
+        let (_controller, clusters) = elect_empty_replica_that_has_missed_a_cut()?;
 
-    let output = clusters.target.ottla("mirror failover old --yes", "")?;
-    ensure!(output.contains(GAP), "{output}");
+        let output = clusters.target.ottla(&format!("mirror {command} --yes"), "")?;
+        ensure!(output.contains(GAP), "{output}");
+    }
     Ok(())
 }
 
 #[test]
-fn gap_of_a_leader_that_has_missed_a_cut_can_be_accepted_or_deleted_on_the_source() -> Result<()> {
+fn gap_of_a_leader_that_has_missed_a_cut_ends_when_the_source_deletes_it() -> Result<()> {
     simulated!();
 
     let (_controller, clusters) = elect_empty_replica_that_has_missed_a_cut()?;
-    clusters.target.ottla("mirror alter old --own-retention", "")?;
-    clusters.catch_up()?;
-    clusters.target.ottla("mirror verify old", "")?;
-
-    clusters.target.ottla("mirror alter old --own-retention=false", "")?;
     clusters.source.ottla("topic trim t --before 2 --yes", "")?;
     clusters.catch_up()?;
+
     clusters.target.ottla("mirror promote old --yes", "")?;
     ensure_records(&clusters.target, "t", "2:y 3:z")
+}
+
+#[test]
+fn gap_of_a_leader_that_has_missed_a_cut_is_repaired_with_a_later_divergence() -> Result<()> {
+    simulated!();
+
+    let (_controller, mut clusters) = elect_empty_replica_that_has_missed_a_cut()?;
+    let backup = stop_and_back_up(&mut clusters.source)?;
+    clusters.source.restart()?;
+    clusters.source.ottla("produce t", "lost\n")?;
+    clusters.catch_up()?;
+
+    clusters.source.stop()?;
+    restore_backup(&backup, &clusters.source.data_dir())?;
+    clusters.source.restart()?;
+    clusters.wait_for_stop("truncated")?;
+
+    clusters.target.ottla("mirror resync old --yes --no-save", "")?;
+    clusters.catch_up()?;
+    ensure_records(&clusters.target, "t", "0:w 1:x 2:y 3:z")
+}
+
+#[test]
+fn cut_before_a_promotion_does_not_make_a_later_start_a_gap() -> Result<()> {
+    simulated!();
+
+    let clusters = Clusters::with_mirrored_topic("", "a\nb\n")?;
+    let Clusters { source, target } = &clusters;
+    target.ottla("mirror resync old -t t --copy-again --yes", "")?;
+    clusters.catch_up()?;
+    target.ottla("mirror promote old --quiet-period 1s --yes", "")?;
+
+    let reverse = |name: &str, node: &Node, source: &Node| {
+        node.ottla(&format!("mirror reverse {name} --source {} --yes", source.bootstrap()), "")?;
+        node.ottla(&format!("mirror promote {name} --quiet-period 1s --yes"), "")
+    };
+    reverse("back", source, target)?;
+    target.ottla("topic trim t --before 1 --yes", "")?;
+    reverse("old", target, source)?;
+    ensure_records(target, "t", "1:b")
 }
 
 /// Returns the controller and the clusters.

@@ -119,14 +119,36 @@ fn corrupt_log_is_replaced_only_with_no_save_and_by_a_readable_one() -> Result<(
     target.ottla(&format!("{resync} --no-save"), "")?;
     clusters.catch_up()?;
     ensure_records(target, "t", "1:b 2:c")?;
-
-    let admin = Admin::new(client(target.bootstrap())?);
-    let offsets = block_on(async { Ok(admin.group_offsets("g").await?) })?;
-    ensure!(Vec::from_iter(offsets.values().map(|it| it.offset.0)) == [1], "{offsets:?}");
+    ensure_group_offset(target, "g", 1)?;
 
     corrupt_second_batch(source, 0)?;
     clusters.expect_failure(&format!("{resync} --no-save"), 1, "the source cannot replace")?;
     ensure_records(target, "t", "1:b 2:c")
+}
+
+#[test]
+fn group_offset_before_the_start_of_a_new_copy_is_raised_to_it() -> Result<()> {
+    simulated!();
+
+    let clusters = Clusters::with_mirrored_topic("", "a\n")?;
+    let Clusters { source, target } = &clusters;
+    target.ottla("group reset-offsets g -t t --to-latest --yes", "")?;
+
+    source.ottla("topic delete t --yes", "")?;
+    source.ottla("produce t", "w\nx\ny\nz\n")?;
+    source.ottla("topic trim t --before 3 --yes", "")?;
+    clusters.wait_for_stop("recreated")?;
+    target.ottla("mirror resync old --yes --no-save", "")?;
+
+    ensure_group_offset(target, "g", 3)
+}
+
+fn ensure_group_offset(node: &Node, group: &str, expected: u64) -> Result<()> {
+    let admin = Admin::new(client(node.bootstrap())?);
+    let offsets = block_on(async { Ok(admin.group_offsets(group).await?) })?;
+
+    ensure!(Vec::from_iter(offsets.values().map(|it| it.offset.0)) == [expected], "{offsets:?}");
+    Ok(())
 }
 
 /// Changes a byte of the second batch in a segment of `t-0`, whose batches have the same size.
