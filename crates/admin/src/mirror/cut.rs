@@ -1,12 +1,12 @@
 //! Discards the records that a source does not have, so that a mirror can follow it again.
 //!
-//! The records are saved first, and group offsets are moved before the cut, so the steps can be interrupted and repeated.
+//! The records are saved first, and group offsets are lowered before the cut, so the steps can be interrupted and repeated.
 
 mod groups;
 mod save;
 
 use std::collections::BTreeMap;
-use std::ops::{Range, RangeInclusive};
+use std::ops::Range;
 
 use ottla_client::Admin;
 use ottla_metadata::mirror::{CUT, MirrorLink, PAUSED, SOURCE};
@@ -226,11 +226,10 @@ impl PartitionCut {
         }
     }
 
-    /// The group offsets that skip none of the source's records. A new copy begins at the source's start. An earlier offset
-    /// would be out of range, and a consumer would reset it, by default to the end.
-    fn safe_group_offsets(&self) -> RangeInclusive<Offset> {
-        let first = if self.copies_again { self.source_start } else { 0 };
-        Offset(first)..=Offset(self.diverges_at.max(self.source_start))
+    /// The largest group offset that skips none of the source's records. An offset before the source's start would be out
+    /// of range, and a consumer would reset it, by default to the end.
+    fn group_offset_limit(&self) -> Offset {
+        Offset(self.diverges_at.max(self.source_start))
     }
 
     /// The number of offsets that the source does not have.
@@ -397,7 +396,7 @@ impl CutPlan {
         CutReport { partitions: self.partitions.clone(), dry_run: true, ..CutReport::default() }
     }
 
-    /// Saves the records to `sink`, moves the group offsets, and cuts the partitions.
+    /// Saves the records to `sink`, lowers the group offsets, and cuts the partitions.
     pub async fn execute(
         &self,
         admin: &Admin,
@@ -412,13 +411,15 @@ impl CutPlan {
             }
             report.file = sink.finish()?;
         }
-        groups::limit_offsets(admin, &self.partitions, self.is_reversal, reporter).await?;
+        groups::lower_offsets(admin, &self.partitions, self.is_reversal, reporter).await?;
 
         let topics = self.partitions.chunk_by(|one, other| one.topic == other.topic);
         for cuts in topics {
             let Some(topic) = cuts.first().map(|it| &it.topic) else { continue };
             alter_topics(admin, [(topic.clone(), self.changes(topic, cuts)?)]).await?;
         }
+
+        groups::raise_offsets(admin, &self.partitions, reporter).await?;
         Ok(report)
     }
 

@@ -14,19 +14,44 @@ use crate::{Failure, Reporter};
 
 type Limits = BTreeMap<PartitionName, RangeInclusive<Offset>>;
 
-/// In a reversal, it also hands all offsets in these partitions over to the mirror, which leaves a client's commits alone.
-pub(super) async fn limit_offsets(
+/// Call it before the cut. In a reversal, it also hands all offsets in these partitions over to the mirror, which leaves a
+/// client's commits alone.
+pub(super) async fn lower_offsets(
     admin: &Admin,
     cuts: &[PartitionCut],
     is_reversal: bool,
     reporter: &dyn Reporter,
 ) -> Result<(), Failure> {
-    let limits: Limits = cuts
-        .iter()
-        .map(|it| ((it.topic.clone(), PartitionIndex(it.partition)), it.safe_group_offsets()))
-        .collect();
-    let limits = &limits;
+    let limits = cuts.iter().map(|it| (partition_of(it), Offset::ZERO..=it.group_offset_limit()));
+    apply_limits(admin, &limits.collect(), is_reversal, reporter).await
+}
 
+/// Raises the offsets before the start of a new copy. Call it after the cut: if that fails, their records stay.
+pub(super) async fn raise_offsets(
+    admin: &Admin,
+    cuts: &[PartitionCut],
+    reporter: &dyn Reporter,
+) -> Result<(), Failure> {
+    let copies = cuts.iter().filter(|it| it.copies_again && it.source_start > 0);
+    let limits: Limits =
+        copies.map(|it| (partition_of(it), Offset(it.source_start)..=Offset(u64::MAX))).collect();
+
+    if limits.is_empty() {
+        return Ok(());
+    }
+    apply_limits(admin, &limits, false, reporter).await
+}
+
+fn partition_of(cut: &PartitionCut) -> PartitionName {
+    (cut.topic.clone(), PartitionIndex(cut.partition))
+}
+
+async fn apply_limits(
+    admin: &Admin,
+    limits: &Limits,
+    is_reversal: bool,
+    reporter: &dyn Reporter,
+) -> Result<(), Failure> {
     let results = concurrently(admin.list_groups().await?, CONCURRENCY, |group| {
         Box::pin(async move {
             let result = match group.kind.eq_ignore_ascii_case("share") {
