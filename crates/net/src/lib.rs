@@ -50,6 +50,7 @@ mod stream;
 #[cfg(feature = "tls")]
 mod tls_halves;
 mod transport;
+mod wake_relay;
 
 pub use acceptors::ListenersHandle;
 pub use blocking::run_blocking;

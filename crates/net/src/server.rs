@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -33,6 +34,7 @@ use crate::stats::NetStats;
 #[cfg(feature = "tls")]
 use crate::tls_halves::split;
 use crate::transport::Transport;
+use crate::wake_relay::WakeRelay;
 
 /// Longer timeouts, such as `Duration::MAX` for "never", would overflow an `Instant`. About 30 years.
 const TIMEOUT_MAX: Duration = Duration::from_secs(1_000_000_000);
@@ -423,6 +425,11 @@ struct Acceptor<S: Service> {
 
 impl<S: Service> Acceptor<S> {
     async fn run(self) {
+        let relay = WakeRelay::start().unwrap_or_else(|error| {
+            tracing::warn!(listener = %self.listener.name, %error, "failed to create a pipe; responses take slightly more CPU time");
+            None
+        });
+
         let mut last_logged: Option<Instant> = None;
         loop {
             let accepted = match crate::is_near_open_files_max() {
@@ -434,7 +441,7 @@ impl<S: Service> Acceptor<S> {
                     if last_logged.take_if(|at| at.elapsed() > ACCEPT_LOG_INTERVAL).is_some() {
                         tracing::info!(listener = %self.listener.name, "accepting connections again");
                     }
-                    self.serve(stream, peer).await;
+                    self.serve(stream, peer, relay.clone()).await;
                     // Yield, so that a long backlog does not delay the requests of connected clients.
                     yield_to_run_queue().await;
                 }
@@ -456,7 +463,7 @@ impl<S: Service> Acceptor<S> {
 
     /// Serves a connection once the limits allow it. As in Kafka, the listener's later connections wait in the backlog
     /// until then.
-    async fn serve(&self, stream: TcpStream, peer: SocketAddr) {
+    async fn serve(&self, stream: TcpStream, peer: SocketAddr, relay: Option<Arc<WakeRelay>>) {
         let ip = peer.ip();
         let id = self.ids.fetch_add(1, Relaxed);
         let group = self.listener.options.group;
@@ -500,7 +507,12 @@ impl<S: Service> Acceptor<S> {
                 }
             };
 
-            Connection::new(shared, Arc::new(context), stream, activity, drain).run().await;
+            let connection =
+                pin!(Connection::new(shared, Arc::new(context), stream, activity, drain).run());
+            match relay {
+                Some(relay) => relay.run(connection).await,
+                None => connection.await,
+            }
         });
 
         self.open.attach_task(id, task);
