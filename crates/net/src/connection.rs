@@ -67,7 +67,7 @@ pub(crate) enum CloseReason {
     Peer,
     /// There was no traffic for too long.
     Idle,
-    /// An incomplete frame holds memory, and the rest of it arrives too slowly or not at all.
+    /// An incomplete frame holds memory, and the rest of it arrives too slowly or not at all; or no memory becomes free.
     Stalled,
     /// The server is shutting down, and all responses have been sent.
     Drained,
@@ -208,6 +208,9 @@ impl<S: Service> Connection<S> {
                 NetStats::add(&self.shared.stats.malformed, 1);
                 tracing::warn!(%listener, %peer, %reason, "connection closed");
             }
+            CloseReason::Stalled if self.waiting_for_budget.is_some() => {
+                tracing::warn!(%listener, %peer, "connection closed: timed out waiting for request memory; raise queued.max.request.bytes");
+            }
             CloseReason::Stalled => {
                 tracing::warn!(%listener, %peer, "connection closed: timed out receiving a request");
             }
@@ -272,6 +275,10 @@ impl<S: Service> Connection<S> {
     /// Reads if that is allowed. Requests are held only while further ones can be read.
     fn handle_requests(&mut self, cx: &mut Context<'_>) -> Result<ReadOutcome, CloseReason> {
         let is_reading = self.may_read(cx);
+        if !is_reading {
+            // The budget would grant memory that this connection cannot use yet.
+            self.waiting_for_budget = None;
+        }
         let outcome = if is_reading { self.poll_read(cx) } else { Ok(ReadOutcome::Blocked) };
 
         match outcome {
@@ -446,8 +453,8 @@ impl<S: Service> Connection<S> {
                         return Ok(ReadOutcome::Progress);
                     }
                 }
-                Ok(ReadStep::NeedBudget(bytes)) => {
-                    let wait = self.shared.budget.clone().acquire(bytes);
+                Ok(ReadStep::NeedBudget(need)) => {
+                    let wait = self.shared.budget.clone().acquire_for_frame(need);
                     self.waiting_for_budget = Some(Box::pin(wait));
                     return Ok(ReadOutcome::Progress);
                 }

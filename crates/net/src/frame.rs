@@ -12,7 +12,7 @@ use std::task::{Context, Poll};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use crate::budget::{MemoryBudget, MemoryPermit};
+use crate::budget::{FrameNeed, MemoryBudget, MemoryPermit};
 use crate::buffer::{BufferPool, CHUNK_LEN};
 
 /// Why a frame was rejected. The connection must be closed, because the start of the next frame is unknown.
@@ -56,8 +56,8 @@ pub(crate) enum ReadStep {
     Frame(Bytes, MemoryPermit),
     /// Call [`FrameReader::poll_fill`].
     NeedBytes,
-    /// Acquire this many bytes from the budget, then pass the permit to [`FrameReader::grant`].
-    NeedBudget(usize),
+    /// Call [`MemoryBudget::acquire_for_frame`], then pass the permit to [`FrameReader::grant`].
+    NeedBudget(FrameNeed),
 }
 
 /// Splits the stream of one connection into frames.
@@ -139,6 +139,9 @@ impl FrameReader {
         if self.large.is_some() {
             return Ok(self.continue_large_frame(budget));
         }
+
+        // A frame that exceeds the whole budget would make the budget meaningless.
+        let limit = limit.min(budget.total().max(LARGE_INITIAL_LEN));
         let Some(size) = self.declared_size(limit)? else {
             return Ok(ReadStep::NeedBytes);
         };
@@ -146,7 +149,7 @@ impl FrameReader {
         if total_len <= self.chunk.len() {
             let Some(permit) = self.take_granted_permit(size).or_else(|| budget.try_acquire(size))
             else {
-                return Ok(ReadStep::NeedBudget(size));
+                return Ok(self.need_budget(size, size));
             };
             return Ok(ReadStep::Frame(self.take_small_frame(size), permit));
         }
@@ -169,10 +172,12 @@ impl FrameReader {
     }
 
     fn begin_large_frame(&mut self, size: usize, budget: &MemoryBudget) -> ReadStep {
-        let capacity = size.min(self.largest_seen.max(LARGE_INITIAL_LEN).max(self.chunk.len()));
-        let Some(permit) = self.acquire_permit(capacity, budget) else {
-            return ReadStep::NeedBudget(capacity);
+        let increment = size.min(self.largest_seen.max(LARGE_INITIAL_LEN).max(self.chunk.len()));
+        let Some(permit) = self.acquire_permit(increment, size, budget) else {
+            return self.need_budget(increment, size);
         };
+
+        let capacity = permit.bytes();
         let mut data = self.pool.take(capacity);
         self.chunk.advance(SIZE_LEN);
         data.extend_from_slice(&self.chunk);
@@ -193,27 +198,47 @@ impl FrameReader {
         }
 
         if large.data.len() == large.capacity {
-            let capacity = large.size.min(large.capacity.saturating_mul(GROWTH_FACTOR));
-            let Some(more) = self.acquire_permit(capacity - large.capacity, budget) else {
-                let missing = capacity - large.capacity;
+            let size = large.size;
+            let increment = size.min(large.capacity.saturating_mul(GROWTH_FACTOR)) - large.capacity;
+            let Some(permit) = self.acquire_permit(increment, size, budget) else {
                 self.large = Some(large);
-                return ReadStep::NeedBudget(missing);
+                return self.need_budget(increment, size);
             };
 
-            let mut grown = self.pool.take(capacity);
+            if permit.bytes() == size {
+                large.permit = permit;
+            } else {
+                large.permit.merge(permit);
+            }
+            large.capacity = large.permit.bytes();
+
+            let mut grown = self.pool.take(large.capacity);
             grown.extend_from_slice(&large.data);
             self.pool.put_back(std::mem::replace(&mut large.data, grown));
-            large.permit.merge(more);
-            large.capacity = capacity;
         }
 
         self.large = Some(large);
         ReadStep::NeedBytes
     }
 
-    /// Uses the granted permit, or acquires one if the budget allows it now.
-    fn acquire_permit(&mut self, bytes: usize, budget: &MemoryBudget) -> Option<MemoryPermit> {
-        self.take_granted_permit(bytes).or_else(|| budget.try_acquire_common(bytes))
+    /// Uses the granted permit, which may cover the whole frame, or acquires `increment` bytes if the budget allows it now.
+    fn acquire_permit(
+        &mut self,
+        increment: usize,
+        size: usize,
+        budget: &MemoryBudget,
+    ) -> Option<MemoryPermit> {
+        let granted =
+            self.granted.take().filter(|permit| [increment, size].contains(&permit.bytes()));
+
+        granted.or_else(|| budget.try_acquire_common(increment))
+    }
+
+    fn need_budget(&self, increment: usize, size: usize) -> ReadStep {
+        ReadStep::NeedBudget(FrameNeed {
+            increment,
+            whole_frame: self.holds_budget().then_some(size),
+        })
     }
 
     fn take_granted_permit(&mut self, bytes: usize) -> Option<MemoryPermit> {
@@ -338,7 +363,7 @@ mod tests {
                         Poll::Ready(Ok(_))
                     ));
                 }
-                Ok(ReadStep::NeedBudget(bytes)) => out.push(format!("budget {bytes}")),
+                Ok(ReadStep::NeedBudget(need)) => out.push(format!("{need:?}")),
                 Err(error) => {
                     out.push(error.to_string());
                     break;
@@ -413,20 +438,82 @@ mod tests {
     }
 
     #[test]
+    fn frame_larger_than_the_budget_is_rejected() {
+        let budget = MemoryBudget::new(100_000);
+        let mut reader = reader();
+        let mut cx = Context::from_waker(std::task::Waker::noop());
+        let _ = reader.poll_fill(&mut cx, &mut &100_001_i32.to_be_bytes()[..], &budget);
+
+        let error = reader.next_frame(LIMIT, &budget).unwrap_err();
+        assert_eq!(error, FrameError::TooLarge { size: 100_001, limit: 100_000 });
+    }
+
+    #[test]
     fn frame_waits_for_budget_and_resumes() {
         let budget = MemoryBudget::new(1_000);
-        let other = (budget.try_acquire(870).unwrap(), budget.try_acquire(125).unwrap());
+        let other = (budget.try_acquire(745).unwrap(), budget.try_acquire(125).unwrap());
         let mut reader = reader();
         let mut cx = Context::from_waker(std::task::Waker::noop());
         let mut source: &[u8] = &frames(&[6]);
         let _ = reader.poll_fill(&mut cx, &mut source, &budget);
-        assert!(matches!(reader.next_frame(LIMIT, &budget), Ok(ReadStep::NeedBudget(6))));
+        let expected = FrameNeed { increment: 6, whole_frame: None };
+        let step = reader.next_frame(LIMIT, &budget);
+        assert!(matches!(step, Ok(ReadStep::NeedBudget(need)) if need == expected));
         drop(other);
         reader.grant(budget.try_acquire(6).unwrap());
         assert!(
             matches!(reader.next_frame(LIMIT, &budget), Ok(ReadStep::Frame(f, _)) if f.len() == 6)
         );
         assert!(!reader.holds_budget());
+    }
+
+    /// Reads the frames, and lets the other readers run after each step.
+    async fn read_slowly(sizes: Vec<usize>, budget: MemoryBudget) {
+        let mut reader = reader();
+        let input = frames(&sizes);
+        let mut source = &input[..];
+        let mut received = Vec::new();
+
+        while received.len() < sizes.len() {
+            match reader.next_frame(LIMIT, &budget).unwrap() {
+                ReadStep::Frame(frame, permit) => {
+                    assert_eq!(permit.bytes(), frame.len());
+                    assert_eq!(frame.last().map(|byte| usize::from(*byte)), Some(received.len()));
+                    received.push(frame.len());
+                }
+                ReadStep::NeedBytes => {
+                    let fill = |cx: &mut Context<'_>| reader.poll_fill(cx, &mut source, &budget);
+                    std::future::poll_fn(fill).await.unwrap();
+                }
+                ReadStep::NeedBudget(need) => {
+                    reader.grant(budget.clone().acquire_for_frame(need).await)
+                }
+            }
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(received, sizes);
+    }
+
+    #[tokio::test]
+    async fn incomplete_frames_never_wait_for_each_other() {
+        let sizes = [LIMIT, 16_000, 16_000, 16_000, 200_000, LIMIT, 7, 70_000];
+
+        for total in [LIMIT, 2 * LIMIT, 8 * LIMIT] {
+            for reader_count in [1, 3, 40] {
+                let budget = MemoryBudget::new(total);
+                let mut readers = tokio::task::JoinSet::new();
+                for index in 0..reader_count {
+                    let mut sizes = sizes.to_vec();
+                    sizes.rotate_left(index % 5);
+                    readers.spawn(read_slowly(sizes, budget.clone()));
+                }
+
+                let all =
+                    tokio::time::timeout(std::time::Duration::from_secs(20), readers.join_all());
+                assert!(all.await.is_ok(), "{reader_count} readers with {total} bytes");
+                assert_eq!(budget.used(), 0);
+            }
+        }
     }
 
     #[test]

@@ -505,7 +505,9 @@ async fn read_responses<R: AsyncRead + Unpin>(mut stream: R, size_max: usize, st
                     return state.fail(Failure::Protocol(reason));
                 }
             }
-            Ok(ReadStep::NeedBudget(bytes)) => reader.grant(budget.clone().acquire(bytes).await),
+            Ok(ReadStep::NeedBudget(need)) => {
+                reader.grant(budget.clone().acquire_for_frame(need).await)
+            }
             Ok(ReadStep::NeedBytes) => {
                 let filled =
                     std::future::poll_fn(|cx| reader.poll_fill(cx, &mut stream, &budget)).await;

@@ -282,6 +282,16 @@ async fn small_request_follows_the_backlog() {
 }
 
 #[tokio::test]
+async fn full_request_ends_a_burst() {
+    let mut client = Client::with_held_request(ServerOptions::default()).await;
+    client.send(b"b", FULL).await;
+    client.expect_responses(b"ab").await;
+
+    assert_eq!(client.next_call().await, b"a");
+    assert_eq!(client.next_call().await, b"b");
+}
+
+#[tokio::test]
 async fn backlog_stays_within_the_in_flight_limit() {
     let mut options = ServerOptions::default();
     options.in_flight_max = 6;

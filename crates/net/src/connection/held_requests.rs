@@ -33,7 +33,7 @@ pub(super) struct HeldRequests {
     frames: Vec<Bytes>,
     permits: Vec<MemoryPermit>,
     arrivals: Vec<Instant>,
-    /// Since when the group has waited for nothing but the client.
+    /// Since when a burst has waited only for the client; for a backlog, when its first request arrived.
     waiting_since: Instant,
     phase: Phase,
     deadline: Instant,
