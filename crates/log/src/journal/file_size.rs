@@ -7,6 +7,15 @@ const BASE_BYTES: u64 = 64 << 20;
 const BYTES_PER_SEGMENT: u64 = 2 << 20;
 /// A file exceeds [`BASE_BYTES`] only up to this many entries, because replay opens and reads a segment for each.
 const ENTRIES_MAX: u64 = 32 << 10;
+/// A file grows beyond [`BASE_BYTES`] only up to this fraction of the free space, so that it does not fill the disk.
+const FREE_SPACE_DIVISOR: u64 = 16;
+
+/// The most bytes that the free space allows in a file that already has `len`. Unknown space allows no growth.
+pub(super) fn limit_for_space(len: u64, usable: Option<u64>) -> u64 {
+    let for_space = usable.map_or(0, |usable| usable / FREE_SPACE_DIVISOR);
+
+    for_space.max(len).max(BASE_BYTES)
+}
 
 /// What the open file holds.
 #[derive(Clone, Copy, Debug, Default)]
@@ -47,6 +56,15 @@ mod tests {
     #[test]
     fn small_entries_keep_it_small() {
         assert_eq!([200, 4096].map(|bytes| limit_mib(2000, bytes, 256)), [64, 128]);
+    }
+
+    #[test]
+    fn little_free_space_limits_only_its_growth() {
+        let limit_mib =
+            |(len, usable): (u64, u64)| limit_for_space(len << 20, Some(usable << 20)) >> 20;
+
+        assert_eq!([(0, 750), (0, 3200), (200, 750)].map(limit_mib), [64, 200, 200]);
+        assert_eq!(limit_for_space(0, None), BASE_BYTES);
     }
 
     #[test]

@@ -192,6 +192,14 @@ struct OpenFile<F> {
     contents: FileContents,
     /// End of the preallocated part of the file (zeros or old frames); writing beyond it makes syncs slower.
     reserved: u64,
+    /// The most that the journal's size and the free space allowed when the file was opened.
+    bytes_max: u64,
+}
+
+impl<F> OpenFile<F> {
+    fn size_limit(&self) -> u64 {
+        self.contents.size_limit(self.bytes_max)
+    }
 }
 
 impl<S: Storage> Journal<S> {
@@ -320,9 +328,7 @@ impl<S: Storage> Journal<S> {
         }
 
         let len = state.builder.padded_len();
-        let fits = |OpenFile { contents, .. }: &OpenFile<S::File>| {
-            contents.bytes + len <= contents.size_limit(self.file_bytes)
-        };
+        let fits = |open: &OpenFile<S::File>| open.contents.bytes + len <= open.size_limit();
         if !state.open.as_ref().is_some_and(fits) && !self.roll_file(state, len)? {
             return Ok(false);
         }
@@ -389,11 +395,13 @@ impl<S: Storage> Journal<S> {
         sync_dir_entries(&*self.storage, &self.dir)?;
         let file = self.storage.open_for_blocks(&path)?;
         let reserved = file.len()?;
+        let usable = self.storage.space(&self.root)?.map(|space| space.usable);
+        let bytes_max = file_size::limit_for_space(reserved, usable).min(self.file_bytes);
 
         // Nothing can fail any more, so the file stops being a spare.
         state.spare.pop();
-        let open =
-            OpenFile { number, file, frames: 0, contents: FileContents::default(), reserved };
+        let contents = FileContents::default();
+        let open = OpenFile { number, file, frames: 0, contents, reserved, bytes_max };
         if let Some(previous) = state.open.replace(open) {
             state.full.push_back(previous.number);
         }
@@ -425,8 +433,8 @@ impl<S: Storage> Journal<S> {
     /// Whether the open file is at least half full, or there is none. The oldest full file should then be released
     /// without delay.
     pub fn is_running_out_of_space(&self) -> bool {
-        let contents = self.state.lock().open.as_ref().map(|open| open.contents);
-        contents.is_none_or(|contents| contents.bytes >= contents.size_limit(self.file_bytes) / 2)
+        let state = self.state.lock();
+        state.open.as_ref().is_none_or(|open| open.contents.bytes >= open.size_limit() / 2)
     }
 
     /// Stops reusing full files, for good. Call it when a partition's segments cannot be synced, so that the next

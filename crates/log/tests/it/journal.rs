@@ -331,21 +331,31 @@ fn full_journal_files_are_reused() {
 
 #[test]
 fn file_of_many_segments_grows_beyond_64_mib() {
+    // Five commits have 67 MiB, and the limit is 70 MiB.
+    assert_file_is_full_at_commit(Some(2 << 30), 6);
+}
+
+#[test]
+fn file_does_not_grow_beyond_64_mib_without_known_free_space() {
+    assert_file_is_full_at_commit(None, 5);
+}
+
+fn assert_file_is_full_at_commit(capacity: Option<usize>, last: usize) {
     let mut disk = TestDisk::new();
+    disk.storage.set_capacity(capacity);
     disk.journal = Arc::new(disk.directory.journal(512 << 20));
     let mut logs: Vec<_> = (0..35).map(|index| disk.create(&format!("t-{index}"))).collect();
     let value = "x".repeat(400_000);
 
-    // Five commits have 67 MiB, and the limit is 70 MiB.
-    for commit in 1..=6 {
+    for commit in 1..=last {
         logs.iter_mut().for_each(|log| append(log, &value));
         disk.commit(&mut logs.iter_mut().collect::<Vec<_>>());
-        assert_eq!(disk.journal.oldest_full().is_some(), commit == 6, "commit {commit}");
+        assert_eq!(disk.journal.oldest_full().is_some(), commit == last, "commit {commit}");
     }
 
     let after = disk.crash();
     assert_eq!(open(&after).unwrap().replay_summary().unwrap().segments, 35);
-    assert_eq!(recovered_values(&after, "t-34").len(), 7);
+    assert_eq!(recovered_values(&after, "t-34").len(), last + 1);
 }
 
 #[test]
