@@ -225,7 +225,8 @@ fn disk_hint(error: &io::Error) -> &'static str {
             "The file system is mounted read-only: remount it read-write, or set log.dirs to another file system."
         }
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
-            "The disk is full: free space, or set log.dirs to a larger disk."
+            "The disk is full: free space, or set log.dirs to a larger disk. Never delete ottla-journal: after a crash \
+             it holds acknowledged records, and their replay needs at most its size in free space."
         }
         ErrorKind::AlreadyExists | ErrorKind::NotADirectory => {
             "The path is a file, but a directory is required: correct log.dirs."
