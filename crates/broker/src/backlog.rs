@@ -12,7 +12,7 @@ use crate::dispatch::decode_budget;
 
 /// The upper limit bounds a group's memory, and the cost of decoding a request twice.
 pub(crate) const FULL_REQUEST_BYTES: RangeInclusive<usize> = 896 << 10..=2 << 20;
-/// With fewer, a group of five would be too large for the journal, and each partition would need an fsync.
+/// With fewer, in all or per MiB, a group of five would be too large for the journal, and each partition would need an fsync.
 const BATCHES_MIN: usize = 48;
 
 /// Whether a Produce request is well-formed, and has `acks=all` and many batches.
@@ -20,7 +20,11 @@ pub(crate) fn gains_from_a_group(frame: &Bytes) -> bool {
     let Some(request) = decode(frame) else { return false };
     let batches: usize = request.topic_data.iter().map(|topic| topic.partition_data.len()).sum();
 
-    Acks::from_wire(request.acks) == Some(Acks::All) && batches >= BATCHES_MIN
+    Acks::from_wire(request.acks) == Some(Acks::All) && batches >= batches_min(frame.len())
+}
+
+fn batches_min(request_bytes: usize) -> usize {
+    BATCHES_MIN.max((BATCHES_MIN * request_bytes) >> 20)
 }
 
 fn decode(frame: &Bytes) -> Option<ProduceRequest> {
@@ -61,6 +65,11 @@ mod tests {
                 [false, true]
             );
         }
+    }
+
+    #[test]
+    fn larger_request_needs_more_batches() {
+        assert_eq!([896 << 10, 1 << 20, 2 << 20].map(batches_min), [48, 48, 96]);
     }
 
     #[test]
