@@ -172,7 +172,7 @@ areas! {
         TOTAL_TIME = histogram("kafka.network", "RequestMetrics", "TotalTimeMs").tags(label::Request::NAMES).scale(0.001),
             "Time from the arrival of a request until its response is encoded, in milliseconds.";
         QUEUE_TIME = histogram("kafka.network", "RequestMetrics", "RequestQueueTimeMs").tags(label::Request::NAMES).scale(0.001),
-            "Time a request waits before processing, in milliseconds; 0 unless it waits for the ACLs to load, or is coalesced.";
+            "Time a request waits before processing, in milliseconds: for the ACLs to load, or for other Produce requests of its connection.";
         LOCAL_TIME = histogram("kafka.network", "RequestMetrics", "LocalTimeMs").tags(label::Request::NAMES).scale(0.001),
             "Time spent processing a request until it completes or first waits, in milliseconds.";
         REMOTE_TIME = histogram("kafka.network", "RequestMetrics", "RemoteTimeMs").tags(label::Request::NAMES).scale(0.001),

@@ -28,8 +28,8 @@ pub(super) const KEYS: &[Key] = &[
         .no_effect("queued requests are limited by their total size, and to 64 per connection")
         .doc("The number of requests that may be queued before the broker stops reading from sockets."),
     long("queued.max.request.bytes").default_to("-1")
-        .doc("The memory limit for queued requests, from socket.request.max.bytes to 4 GiB. -1 means 512 MiB or a \
-             quarter of memory, if less."),
+        .doc("Memory for queued requests: at least socket.request.max.bytes, capped at 4 GiB. -1 is \
+             512 MiB or a quarter of memory, if less."),
     int("socket.send.buffer.bytes").default_to("102400").high_importance()
         .doc("The SO_SNDBUF size of server sockets. If not set explicitly, or -1, the OS tunes it for each connection."),
     int("socket.receive.buffer.bytes").default_to("102400").high_importance()
