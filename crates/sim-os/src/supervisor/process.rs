@@ -157,7 +157,11 @@ impl Kernel {
     /// The next thread of a process that runs gets its pending signal, so one that waits is interrupted.
     pub(super) fn interrupt_wait(&mut self, pid: Tid, is_fatal: bool) -> Result<()> {
         let is_interruptible = |call: &Call| {
-            is_fatal || matches!(call.kind, Sysno::futex | Sysno::epoll_wait | Sysno::poll)
+            is_fatal
+                || matches!(
+                    call.kind,
+                    Sysno::futex | Sysno::epoll_wait | Sysno::poll | Sysno::ppoll
+                )
         };
         let mut calls =
             self.threads.values().filter_map(|thread| Some(thread.pending.as_ref()?.call));

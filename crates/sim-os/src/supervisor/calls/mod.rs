@@ -114,6 +114,7 @@ impl Kernel {
             Sysno::epoll_ctl => self.epoll_ctl(call),
             Sysno::epoll_wait => self.epoll_wait(call),
             Sysno::poll => self.poll(call),
+            Sysno::ppoll => self.ppoll(call),
 
             Sysno::pipe2 => self.create_pipe(call, call.args[0]),
             Sysno::socketpair => self.create_pipe(call, call.args[3]),

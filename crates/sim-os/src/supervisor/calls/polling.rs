@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::time::read_timespec;
 use super::{CallError, CallResult, SUCCESS, count, errno, unsupported};
 use crate::supervisor::kernel::Kernel;
 use crate::supervisor::objects::{Epoll, Interest, ObjectId, ObjectKind};
@@ -103,6 +104,22 @@ impl Kernel {
     }
 
     pub(super) fn poll(&mut self, call: &Call) -> CallResult {
+        self.poll_with_timeout(call, timeout_from_millis(call.int(2)))
+    }
+
+    pub(super) fn ppoll(&mut self, call: &Call) -> CallResult {
+        if call.args[3] != 0 {
+            return unsupported("a signal mask");
+        }
+
+        let timeout = match call.args[2] {
+            0 => None,
+            address => Some(read_timespec(call.tid, address)?),
+        };
+        self.poll_with_timeout(call, timeout)
+    }
+
+    fn poll_with_timeout(&mut self, call: &Call, timeout: Option<Duration>) -> CallResult {
         // From its lowest bits, a `pollfd` has a descriptor (32), the requested events (16) and the returned ones (16).
         let mut entries = call.tid.read_words(call.args[0], call.args[1] as usize)?;
         let mut keys = Vec::new();
@@ -125,7 +142,7 @@ impl Kernel {
         }
 
         if ready == 0 {
-            self.wait(call, keys, timeout_from_millis(call.int(2)))?;
+            self.wait(call, keys, timeout)?;
         }
         call.tid.write_words(call.args[0], &entries)?;
         count(ready)
