@@ -85,11 +85,13 @@ pub(crate) struct IoThreads(Arc<AtomicUsize>);
 
 impl Default for IoThreads {
     fn default() -> Self {
-        Self(Arc::new(AtomicUsize::new(8)))
+        Self(Arc::new(AtomicUsize::new(Self::DEFAULT)))
     }
 }
 
 impl IoThreads {
+    pub(crate) const DEFAULT: usize = 8;
+
     pub(crate) fn get(&self) -> usize {
         self.0.load(Relaxed)
     }

@@ -95,6 +95,10 @@ impl<S: Storage> DirectoryHandle<S> {
         self.flusher.expedite();
     }
 
+    pub(crate) fn sync_on_current_thread(&self) {
+        self.flusher.sync_on_current_thread();
+    }
+
     pub(crate) fn set_sync_histogram(&self, histogram: Arc<ottla_metrics::Histogram>) {
         self.flusher.set_sync_histogram(histogram);
     }

@@ -6,7 +6,7 @@
 //! ([`syncers`]); [`journal_policy`] chooses which do. A single partition's small appends use the journal too, because
 //! overwriting it is faster than growing a segment. While no client is waiting, the thread lingers for [`LINGER`]
 //! between syncs, because a sync costs about the same regardless of the amount of data. The thread sleeps when the
-//! queue is empty.
+//! queue is empty. While it sleeps, a caller that may block can run a round itself ([`Flusher::sync_on_current_thread`]).
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -29,6 +29,8 @@ mod saturation;
 mod sync_cost;
 mod sync_rate;
 mod syncers;
+#[cfg(test)]
+mod tests;
 mod worker;
 
 pub(crate) use disk_load::CompletedSync;
@@ -106,6 +108,12 @@ struct FlushQueue<S: Storage> {
     /// Whether the thread waits without a timeout.
     is_idle: bool,
     closed: bool,
+    /// The thread that runs a round takes it, so rounds never overlap.
+    worker: Option<Box<FlushWorker<S>>>,
+    /// Whether the flusher's thread waits for `worker`, and has priority.
+    is_worker_awaited: bool,
+    /// Whether a caller has run a round since the flusher's thread last looked.
+    was_worker_borrowed: bool,
 }
 
 #[derive(Debug)]
@@ -148,6 +156,9 @@ impl<S: Storage> Flusher<S> {
             urgent: false,
             is_idle: false,
             closed: false,
+            worker: None,
+            is_worker_awaited: false,
+            was_worker_borrowed: false,
         });
         let (work, journal, owner, sync_times) = Default::default();
         let estimator = SyncCostEstimator::default();
@@ -165,7 +176,7 @@ impl<S: Storage> Flusher<S> {
             io_threads: OnceLock::new(),
         });
 
-        let worker = FlushWorker::new(inner.clone(), name);
+        let worker = Box::new(FlushWorker::new(inner.clone(), name));
         let thread = Thread::spawn(format!("flush-{name}"), move || {
             essential::run("flusher", || worker.run())
         })?;
@@ -201,6 +212,30 @@ impl<S: Storage> Flusher<S> {
         let mut queue = self.inner.queue.lock();
         let must_wake = !queue.urgent && !queue.next.partitions.is_empty();
         queue.urgent |= must_wake;
+        drop(queue);
+        if must_wake {
+            self.inner.work.notify_one();
+        }
+    }
+
+    /// Syncs the queued partitions on this thread, which saves two thread wakeups. Does nothing if they are many, or if
+    /// another thread is syncing or about to. The caller must hold no partition's lock.
+    pub(crate) fn sync_on_current_thread(&self) {
+        let mut queue = self.inner.queue.lock();
+        let is_short = (1..=SHORT_QUEUE_MAX).contains(&queue.next.partitions.len());
+        if !is_short || queue.urgent || queue.closed || queue.is_worker_awaited {
+            return;
+        }
+        let Some(mut worker) = queue.take_worker_with_round() else { return };
+        queue.was_worker_borrowed = true;
+        drop(queue);
+
+        // After a panic, the worker is lost, and nothing would be synced again.
+        essential::run("flusher", || worker.run_round());
+
+        let mut queue = self.inner.queue.lock();
+        queue.worker = Some(worker);
+        let must_wake = queue.is_worker_awaited;
         drop(queue);
         if must_wake {
             self.inner.work.notify_one();
@@ -319,24 +354,46 @@ impl<S: Storage> FlusherShared<S> {
         queue.next.partitions.drain(..).collect()
     }
 
-    /// Waits for work, and swaps it with `round`, whose buffers are thus reused. It stays empty once the flusher is closed.
-    fn wait_for_work(&self, round: &mut Round<S>) {
-        assert!(round.is_empty(), "the previous round is complete");
+    /// Lends `worker` to callers until there is work, and returns it with its next round. That is empty only if the
+    /// flusher is closed.
+    fn wait_for_round(&self, mut worker: Box<FlushWorker<S>>) -> Box<FlushWorker<S>> {
         let mut queue = self.queue.lock();
 
-        // Lingering first, even with an empty queue, lets a busy directory queue partitions without a wakeup.
-        self.linger(&mut queue);
-        if !queue.has_work() {
-            while !queue.has_work() {
-                queue.is_idle = true;
-                self.work.wait(&mut queue);
-            }
-            queue.is_idle = false;
-            self.linger(&mut queue);
-        }
+        loop {
+            queue.worker = Some(worker);
+            self.wait_for_work(&mut queue);
 
-        queue.urgent = false;
-        std::mem::swap(&mut queue.next, round);
+            queue.is_worker_awaited = true;
+            worker = loop {
+                match queue.take_worker_with_round() {
+                    Some(worker) => break worker,
+                    None => self.work.wait(&mut queue),
+                }
+            };
+            queue.is_worker_awaited = false;
+
+            // A caller's round may have taken the work in the meantime.
+            if !worker.round.is_empty() || queue.closed {
+                return worker;
+            }
+        }
+    }
+
+    fn wait_for_work(&self, queue: &mut MutexGuard<'_, FlushQueue<S>>) {
+        loop {
+            // Lingering first, even with an empty queue, lets a busy directory queue partitions without a wakeup.
+            self.linger(queue);
+            if queue.has_work() {
+                return;
+            }
+
+            let is_busy = std::mem::take(&mut queue.was_worker_borrowed);
+            if !is_busy {
+                queue.is_idle = true;
+                self.work.wait(queue);
+                queue.is_idle = false;
+            }
+        }
     }
 
     fn linger(&self, queue: &mut MutexGuard<'_, FlushQueue<S>>) {
@@ -353,9 +410,19 @@ impl<S: Storage> FlushQueue<S> {
     fn has_work(&self) -> bool {
         !self.next.is_empty() || self.closed
     }
+
+    /// Swaps the queued work with the worker's last round, whose buffers are thus reused. `None` while a round runs.
+    fn take_worker_with_round(&mut self) -> Option<Box<FlushWorker<S>>> {
+        let mut worker = self.worker.take()?;
+        assert!(worker.round.is_empty(), "the previous round is complete");
+
+        self.urgent = false;
+        std::mem::swap(&mut self.next, &mut worker.round);
+        Some(worker)
+    }
 }
 
-/// The most partitions that overtake a round between two of its commits.
+/// The most partitions that overtake a round between two of its commits, or that a caller syncs itself.
 const SHORT_QUEUE_MAX: usize = 8;
 
 /// The longest delay before syncing records that no request is waiting for. It delays no response; its only effect is

@@ -351,6 +351,19 @@ impl<S: Storage> Partition<S> {
         }
     }
 
+    /// Runs a sync that an append has [deferred](SyncStart::WhenAwaited), and blocks while it does. It may also leave the
+    /// sync to other threads, so the caller must still wait for the high watermark.
+    pub fn sync_on_current_thread(&self) {
+        if self.flush_queued.load(Ordering::Acquire) {
+            self.directory.load_full().sync_on_current_thread();
+        }
+    }
+
+    /// Whether one sync can cover both partitions.
+    pub fn is_in_same_directory(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.directory.load(), &other.directory.load())
+    }
+
     /// Wakes `wait` when the high watermark reaches `offset`, or can no longer reach it.
     pub fn wake_at_high_watermark(&self, offset: Offset, wait: &Arc<RequestWaiter>) {
         let Ok(mut state) = self.lock_unless_hung() else { return wait.count_down() };

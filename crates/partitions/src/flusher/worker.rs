@@ -1,6 +1,7 @@
-//! The flusher's thread: chooses how each queued partition is synced, and commits to the journal.
+//! The flusher's rounds: chooses how each queued partition is synced, and commits to the journal.
 
 use std::collections::HashMap;
+use std::fmt;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
@@ -16,8 +17,9 @@ use super::{
 };
 use crate::config::IoThreads;
 
-/// The flusher thread's state across rounds.
+/// The flusher's state across rounds.
 pub(super) struct FlushWorker<S: Storage> {
+    pub(super) round: Round<S>,
     inner: Arc<FlusherShared<S>>,
     syncers: SyncThreadPool<S>,
     disk: DiskModel,
@@ -29,6 +31,13 @@ pub(super) struct FlushWorker<S: Storage> {
     direct_syncs: SyncRate,
     /// The partitions with records in each journal file.
     partitions_by_file: HashMap<JournalFile, Vec<Weak<dyn SyncTarget<S>>>>,
+}
+
+/// Omits the fields, which refer back to the queue that holds the worker.
+impl<S: Storage> fmt::Debug for FlushWorker<S> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("FlushWorker").finish_non_exhaustive()
+    }
 }
 
 /// What applies to all partitions of a round.
@@ -53,6 +62,7 @@ enum SyncMethod<S: Storage> {
 impl<S: Storage> FlushWorker<S> {
     pub(super) fn new(inner: Arc<FlusherShared<S>>, name: &str) -> Self {
         Self {
+            round: Round::new(),
             syncers: SyncThreadPool::new(inner.clone(), name),
             inner,
             disk: DiskModel::default(),
@@ -64,29 +74,35 @@ impl<S: Storage> FlushWorker<S> {
         }
     }
 
-    pub(super) fn run(mut self) {
-        let default_threads = IoThreads::default();
-        let mut round = Round::new();
+    /// The flusher's thread.
+    pub(super) fn run(mut self: Box<Self>) {
+        let inner = self.inner.clone();
 
         loop {
-            self.inner.wait_for_work(&mut round);
-            if round.is_empty() {
+            self = inner.wait_for_round(self);
+            if self.round.is_empty() {
                 break;
             }
-
-            let threads = self.inner.io_threads.get().unwrap_or(&default_threads);
-            self.syncers.set_max_threads(threads.get());
-            self.run_round(&mut round);
+            self.run_round();
         }
 
         self.syncers.close();
-        let tails = std::mem::take(&mut self.inner.queue.lock().next.tails);
+        let tails = std::mem::take(&mut inner.queue.lock().next.tails);
         for (partition, _) in tails {
             partition.flush();
         }
     }
 
-    fn run_round(&mut self, round: &mut Round<S>) {
+    pub(super) fn run_round(&mut self) {
+        let threads = self.inner.io_threads.get().map_or(IoThreads::DEFAULT, IoThreads::get);
+        self.syncers.set_max_threads(threads);
+
+        let mut round = std::mem::replace(&mut self.round, Round::new());
+        self.sync_round(&mut round);
+        self.round = round;
+    }
+
+    fn sync_round(&mut self, round: &mut Round<S>) {
         let mut must_recycle = std::mem::take(&mut round.must_recycle);
         let journal = self.inner.journal.get().cloned();
         let may_journal = |partition: &Target<S>| self.uses_journal && !partition.is_preallocated();
