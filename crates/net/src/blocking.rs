@@ -1,8 +1,22 @@
 //! Blocking calls inside synchronous callbacks, which cannot await `spawn_blocking`, and yielding next to such calls.
 
+use std::cell::Cell;
 use std::task::Poll;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
+
+thread_local!(static MAY_BLOCK: Cell<bool> = const { Cell::new(false) });
+
+/// Whether a service may wait for a disk now, in its call or in the first poll of a response. That is so if the
+/// connection has a [dedicated thread](crate::Service::wants_dedicated_thread), and all requests of its client have
+/// been read.
+pub fn may_block() -> bool {
+    MAY_BLOCK.get()
+}
+
+pub(crate) fn set_may_block(may_block: bool) {
+    MAY_BLOCK.set(may_block);
+}
 
 /// Runs a function that may block. On a multi-threaded runtime, another thread takes over this thread's tasks in the
 /// meantime.

@@ -36,6 +36,9 @@ const REFILL_REQUESTS: u16 = 6;
 /// The most full windows that are ignored after coalescing has failed repeatedly.
 const BACKOFF_MAX: u8 = 64;
 
+/// With slower responses, groups are too rare for their thread wakeups to matter.
+const FAST_RESPONSE_MAX: Duration = Duration::from_millis(5);
+
 /// The coalescing state of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Coalescer {
@@ -58,6 +61,15 @@ pub(crate) struct Coalescer {
 impl Coalescer {
     pub(crate) fn is_active(&self) -> bool {
         self.credit > 0
+    }
+
+    /// Whether the recent groups have been bursts, as from a lasting backlog.
+    pub(crate) fn has_full_credit(&self) -> bool {
+        self.credit == CREDIT_MAX
+    }
+
+    pub(crate) fn has_fast_responses(&self) -> bool {
+        self.response_time.is_some_and(|time| time <= FAST_RESPONSE_MAX)
     }
 
     /// Call it when nothing more can be read. `pending` is the number of requests that the service has not completed.
@@ -156,7 +168,7 @@ impl Coalescer {
         }
     }
 
-    fn deactivate(&mut self) {
+    pub(crate) fn deactivate(&mut self) {
         self.credit = 0;
         self.windows_to_ignore = self.backoff;
         self.backoff = (2 * self.backoff).clamp(1, BACKOFF_MAX);

@@ -5,11 +5,13 @@
 //! incoming bytes and timers. Back-pressure is applied by not reading: while a response does not fit the socket buffer,
 //! while the in-flight limit is reached, and while the memory budget is exhausted.
 
+mod dedicated_thread;
 mod held_requests;
 
 use std::collections::VecDeque;
 use std::future::Future;
 use std::io;
+use std::ops::ControlFlow;
 use std::os::fd::AsFd as _;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -19,10 +21,14 @@ use std::time::Duration;
 
 use ottla_codec::Parts;
 use ottla_sys::SocketWatch;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep};
 
+use self::dedicated_thread::CompleteWindow;
+pub(crate) use self::dedicated_thread::dedicated_threads_max;
 use self::held_requests::HeldRequests;
 use crate::backlog::BacklogCoalescer;
+use crate::blocking::set_may_block;
 use crate::budget::{MemoryBudget, MemoryPermit};
 use crate::buffer::BufferPool;
 use crate::coalescer::Coalescer;
@@ -41,15 +47,20 @@ pub(crate) struct SharedServerState<S> {
     pub(crate) pool: Arc<BufferPool>,
     pub(crate) stats: Arc<NetStats>,
     pub(crate) limits: Limits,
+    /// One permit for each connection that may have a dedicated thread.
+    pub(crate) dedicated_threads: Arc<Semaphore>,
 }
 
 impl<S> SharedServerState<S> {
     pub(crate) fn with_budget(&self, budget: MemoryBudget) -> Self {
-        let Self { service, pool, stats, limits, .. } = self;
-        let service = service.clone();
-        let pool = pool.clone();
-        let stats = stats.clone();
-        Self { service, budget, pool, stats, limits: *limits }
+        Self {
+            service: self.service.clone(),
+            budget,
+            pool: self.pool.clone(),
+            stats: self.stats.clone(),
+            limits: self.limits,
+            dedicated_threads: self.dedicated_threads.clone(),
+        }
     }
 }
 
@@ -130,6 +141,10 @@ pub(crate) struct Connection<S: Service> {
     backlog: BacklogCoalescer,
     /// These requests follow those in `slots`.
     held: Option<Box<HeldRequests>>,
+    /// Set when the connection is about to move to a dedicated thread.
+    thread_permit: Option<OwnedSemaphorePermit>,
+    /// On a dedicated thread, the window that has been dispatched since the thread last waited for one.
+    complete_window: Option<CompleteWindow>,
     slots: VecDeque<RequestSlot>,
     output: OutputQueue,
     /// Set when the connection must be closed once the output is written.
@@ -178,6 +193,8 @@ impl<S: Service> Connection<S> {
             coalescer: Coalescer::default(),
             backlog: BacklogCoalescer::default(),
             held: None,
+            thread_permit: None,
+            complete_window: None,
             slots: VecDeque::new(),
             output: OutputQueue::default(),
             closing: None,
@@ -196,7 +213,20 @@ impl<S: Service> Connection<S> {
 
     /// Serves the connection until it closes, and logs the reason.
     pub(crate) async fn run(mut self) {
-        let close_reason = std::future::poll_fn(|cx| self.poll(cx)).await;
+        let close_reason = loop {
+            let permit = match std::future::poll_fn(|cx| self.poll_on_runtime(cx)).await {
+                ControlFlow::Continue(permit) => permit,
+                ControlFlow::Break(close_reason) => break close_reason,
+            };
+
+            // Boxed, so that other connections do not pay for this future's memory.
+            let served = Box::pin(self.serve_on_dedicated_thread(permit));
+            let Some((connection, close_reason)) = served.await else { return };
+            self = connection;
+            if let Some(close_reason) = close_reason {
+                break close_reason;
+            }
+        };
 
         let listener = &self.context.listener;
         let peer = self.context.peer;
@@ -255,6 +285,20 @@ impl<S: Service> Connection<S> {
         }
     }
 
+    /// Ready when the connection has ended, or is to move to a dedicated thread.
+    fn poll_on_runtime(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<ControlFlow<CloseReason, OwnedSemaphorePermit>> {
+        let polled = self.poll(cx);
+
+        match (polled, self.thread_permit.take()) {
+            (Poll::Ready(close_reason), _) => Poll::Ready(ControlFlow::Break(close_reason)),
+            (Poll::Pending, Some(permit)) => Poll::Ready(ControlFlow::Continue(permit)),
+            (Poll::Pending, None) => Poll::Pending,
+        }
+    }
+
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
         self.mark_all_for_polling();
         for _ in 0..ROUNDS_MAX {
@@ -298,6 +342,8 @@ impl<S: Service> Connection<S> {
     /// ended.
     fn write_responses(&mut self, cx: &mut Context<'_>) -> Option<CloseReason> {
         self.poll_slots(cx);
+        set_may_block(false);
+
         if let Err(error) = self.collect_responses() {
             return Some(CloseReason::Io(error));
         }
@@ -341,7 +387,7 @@ impl<S: Service> Connection<S> {
     /// Polls the pending requests: all of them after a wake-up, otherwise only new ones. They run concurrently, so
     /// polling only the oldest is not enough.
     fn poll_slots(&mut self, cx: &mut Context<'_>) {
-        let socket = self.stream.tcp().as_fd();
+        let socket = self.stream.as_fd();
         for slot in &mut self.slots {
             if let SlotState::Pending { response, needs_poll } = &mut slot.state
                 && std::mem::take(needs_poll)
@@ -486,7 +532,7 @@ impl<S: Service> Connection<S> {
     /// true if no more frames may be read.
     fn dispatch(&mut self, limit: usize, frame: bytes::Bytes, memory: MemoryPermit) -> bool {
         let Some(session) = &mut self.session else { return true };
-        let socket = self.stream.tcp().as_fd();
+        let socket = self.stream.as_fd();
         let shared = &self.shared;
 
         let accepts_many = shared.service.gathers(session);
@@ -525,7 +571,7 @@ impl<S: Service> Connection<S> {
     /// Passes several frames to the service in one call. Returns true if no more frames may be read.
     fn dispatch_together(&mut self, frames: Vec<bytes::Bytes>, permits: Vec<MemoryPermit>) -> bool {
         let Some(session) = &mut self.session else { return true };
-        let socket = self.stream.tcp().as_fd();
+        let socket = self.stream.as_fd();
         let shared = &self.shared;
 
         NetStats::add(&shared.stats.traffic.local().requests, frames.len());

@@ -28,6 +28,7 @@ mod connection;
 #[cfg(feature = "tls")]
 mod crl_cache;
 mod deprecated;
+mod detached_socket;
 mod drain;
 mod frame;
 #[cfg(feature = "tls")]
@@ -47,13 +48,14 @@ mod shards;
 mod stats;
 #[cfg(feature = "tls")]
 mod stream;
+mod thread_waker;
 #[cfg(feature = "tls")]
 mod tls_halves;
 mod transport;
 mod wake_relay;
 
 pub use acceptors::ListenersHandle;
-pub use blocking::run_blocking;
+pub use blocking::{may_block, run_blocking};
 pub use budget::{MemoryBudget, MemoryPermit};
 #[cfg(feature = "tls")]
 pub use crl_cache::CRL_FETCHER;

@@ -38,19 +38,21 @@ pub(crate) async fn wait_for_peer_close(
 
 /// The lingering close during server shutdown: it has a shorter timeout, and is skipped if there is no unread input.
 pub(crate) async fn linger_on_shutdown(stream: &mut Transport) {
-    let mut byte = [0];
-    if !matches!(stream.tcp().try_read(&mut byte), Ok(1)) || stream.shutdown().await.is_err() {
+    let has_input = stream.tcp().is_some_and(|tcp| matches!(tcp.try_read(&mut [0]), Ok(1)));
+    if !has_input || stream.shutdown().await.is_err() {
         return;
     }
     let _ = tokio::time::timeout(SHUTDOWN_LINGER_TIMEOUT, discard_input(stream)).await;
 }
 
 async fn discard_input(stream: &Transport) {
+    let Some(tcp) = stream.tcp() else { return };
+
     let mut buffer = vec![0; 16 << 10];
     let mut remaining = DISCARD_BYTES_MAX;
-    while stream.tcp().readable().await.is_ok() {
+    while tcp.readable().await.is_ok() {
         // The input is discarded, so TLS data is not decrypted.
-        match stream.tcp().try_read(&mut buffer) {
+        match tcp.try_read(&mut buffer) {
             Ok(read @ 1..) if read <= remaining => remaining -= read,
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             _ => return,

@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
+use std::os::fd::{AsFd as _, BorrowedFd};
 #[cfg(feature = "tls")]
 use std::os::unix::fs::FileExt;
 use std::task::{Context, Poll, ready};
@@ -66,12 +67,8 @@ impl OutputQueue {
     ) -> Poll<io::Result<()>> {
         while !self.queue.is_empty() {
             ready!(stream.poll_write_ready(cx))?;
-            match stream.try_io(Interest::WRITABLE, || self.write_once(stream)) {
-                Ok(0) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                Ok(sent) => {
-                    *written += sent;
-                    self.advance(sent);
-                }
+            match stream.try_io(Interest::WRITABLE, || self.send(stream.as_fd())) {
+                Ok(sent) => *written += sent,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Poll::Ready(Err(error)),
@@ -148,9 +145,20 @@ impl OutputQueue {
         })
     }
 
-    fn write_once(&self, stream: &TcpStream) -> io::Result<usize> {
+    /// Makes one system call, and removes what it has sent. The queue must not be empty.
+    pub(crate) fn send(&mut self, socket: BorrowedFd<'_>) -> io::Result<usize> {
+        let sent = self.write_once(socket)?;
+        if sent == 0 {
+            return Err(io::ErrorKind::WriteZero.into());
+        }
+
+        self.advance(sent);
+        Ok(sent)
+    }
+
+    fn write_once(&self, socket: BorrowedFd<'_>) -> io::Result<usize> {
         if let Some(OutputPart::File(range)) = self.queue.front() {
-            return send_file(stream, range);
+            return send_file(socket, range);
         }
 
         let mut slices = [IoSlice::new(&[]); SLICES_MAX];
@@ -171,7 +179,7 @@ impl OutputQueue {
         }
 
         let slices = slices.get(..used).unwrap_or(&[]);
-        SockRef::from(stream).send_vectored_with_flags(slices, send_flags(has_more))
+        SockRef::from(&socket).send_vectored_with_flags(slices, send_flags(has_more))
     }
 
     fn advance(&mut self, mut sent: usize) {
@@ -201,11 +209,11 @@ impl OutputQueue {
 }
 
 /// Sends a file range without copying it through this process, where the platform supports it.
-fn send_file(stream: &TcpStream, range: &FileRange) -> io::Result<usize> {
+fn send_file(socket: BorrowedFd<'_>, range: &FileRange) -> io::Result<usize> {
     let len = range.len.min(SENDFILE_BYTES_MAX);
 
     // A hung disk can block this call: the pages may have been evicted, or a blocked write may hold the inode's lock.
-    match disk_call(|| ottla_sys::sendfile(stream, &range.file, range.position, len))? {
+    match disk_call(|| ottla_sys::sendfile(socket, &range.file, range.position, len))? {
         0 if range.len > 0 => Err(truncated_file_error()),
         sent => Ok(sent),
     }

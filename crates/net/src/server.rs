@@ -19,7 +19,9 @@ use crate::acceptors::ListenersHandle;
 use crate::blocking::yield_to_run_queue;
 use crate::budget::MemoryBudget;
 use crate::buffer::BufferPool;
-use crate::connection::{Connection, LastActivity, Limits, SharedServerState};
+use crate::connection::{
+    Connection, LastActivity, Limits, SharedServerState, dedicated_threads_max,
+};
 #[cfg(feature = "tls")]
 use crate::drain::DrainSignal;
 use crate::drain::drain_signal;
@@ -128,6 +130,7 @@ impl Server {
                 idle_max: options.idle_max.min(TIMEOUT_MAX),
                 stall_max: options.stall_max.min(TIMEOUT_MAX),
             },
+            dedicated_threads: Arc::new(Semaphore::new(dedicated_threads_max())),
         });
 
         let ids = Arc::new(AtomicU64::new(0));

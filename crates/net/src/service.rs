@@ -17,7 +17,7 @@ use crate::handshake::TlsPeer;
 /// Turns request frames into responses.
 ///
 /// The server calls [`Service::call`] for each frame of a connection in order, on the connection's task, so it must not
-/// block. A request that must wait returns [`Handled::Later`]. Several requests of a connection may wait at the same
+/// block, unless it has asked for a [dedicated thread](Self::wants_dedicated_thread). A request that must wait returns [`Handled::Later`]. Several requests of a connection may wait at the same
 /// time; their responses are still sent in request order.
 pub trait Service: Send + Sync + 'static {
     /// Per-connection state, such as the authenticated user.
@@ -59,6 +59,14 @@ pub trait Service: Send + Sync + 'static {
     /// Like [`Service::coalesces`], for a frame that takes milliseconds to arrive, and whose client probably has more
     /// queued. It waits for up to 100 ms, as long as the client keeps sending.
     fn coalesces_backlog(&self, frame: &Bytes) -> bool {
+        let _ = frame;
+        false
+    }
+
+    /// Whether a plaintext connection that keeps [coalescing](Self::coalesces) frames like this one should move to a thread
+    /// of its own, where its requests [may block](crate::may_block). Only a few connections get one, and only on a
+    /// multi-threaded runtime.
+    fn wants_dedicated_thread(&self, frame: &Bytes) -> bool {
         let _ = frame;
         false
     }

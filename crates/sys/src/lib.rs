@@ -62,6 +62,6 @@ pub use process::{
 };
 pub use random::random_bytes;
 pub use service::{RunningProgram, running_programs, tell_service_manager};
-pub use socket::set_receive_low_watermark;
+pub use socket::{receive, set_receive_low_watermark};
 pub use socket_watch::SocketWatch;
 pub use space::{DiskSpace, allocate, disk_space, writable_space};

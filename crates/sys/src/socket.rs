@@ -1,9 +1,27 @@
-//! Socket options that the standard library lacks.
+//! Socket calls that the standard library lacks.
 
-#![allow(unsafe_code, reason = "SO_RCVLOWAT has no safe wrapper; the call has a SAFETY comment")]
+#![allow(unsafe_code, reason = "these calls have no safe wrappers; each has a SAFETY comment")]
 
 use std::io;
 use std::os::fd::BorrowedFd;
+
+use bytes::BufMut;
+use rustix::net::{RecvFlags, recv};
+
+/// Reads from a socket into the free part of `buffer`, without initializing it first. Returns the number of bytes.
+///
+/// # Errors
+/// The read failed, or would block.
+pub fn receive(socket: BorrowedFd<'_>, buffer: &mut impl BufMut) -> io::Result<usize> {
+    // SAFETY: `recv` neither reads the slice nor writes uninitialized bytes to it.
+    let free = unsafe { buffer.chunk_mut().as_uninit_slice_mut() };
+    let ((received, _), _) = recv(socket, free, RecvFlags::empty())?;
+    let len = received.len();
+
+    // SAFETY: `recv` has initialized that many bytes at the start of the chunk.
+    unsafe { buffer.advance_mut(len) };
+    Ok(len)
+}
 
 /// Makes a TCP socket report readiness only once it has `bytes` to read, or is closed; 1 is the default. A nonblocking
 /// read still returns fewer bytes.

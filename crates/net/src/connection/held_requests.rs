@@ -3,13 +3,12 @@
 
 use std::future::Future as _;
 use std::io;
-use std::os::fd::AsFd as _;
+use std::os::fd::{AsFd as _, BorrowedFd};
 use std::pin::{Pin, pin};
 use std::task::Context;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep};
 
 use super::Connection;
@@ -17,6 +16,10 @@ use crate::backlog::BacklogCoalescer;
 use crate::budget::MemoryPermit;
 use crate::coalescer::WINDOW;
 use crate::service::Service;
+use crate::transport::Transport;
+
+/// How late the runtime's timers can fire. A dedicated thread waits equally long.
+pub(super) const TIMER_RESOLUTION: Duration = Duration::from_millis(1);
 
 /// The rules by which a group of requests is held.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -73,8 +76,21 @@ impl HeldRequests {
         self.arrivals.push(arrival);
     }
 
-    fn is_past_deadline(&mut self, cx: &mut Context<'_>) -> bool {
+    pub(super) fn last_frame(&self) -> Option<&Bytes> {
+        self.frames.last()
+    }
+
+    pub(super) fn deadline(&self) -> Instant {
+        self.deadline
+    }
+
+    /// A dedicated thread needs no timer, because its own wait ends at the deadline.
+    fn is_past_deadline(&mut self, stream: &Transport, cx: &mut Context<'_>) -> bool {
         let deadline = self.deadline;
+        if stream.is_detached() {
+            return deadline + TIMER_RESOLUTION <= Instant::now();
+        }
+
         let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(deadline)));
 
         if timer.deadline() != deadline {
@@ -83,15 +99,8 @@ impl HeldRequests {
         timer.as_mut().poll(cx).is_ready()
     }
 
-    /// The number of further bytes with which the last missing request has probably begun to arrive.
-    fn bytes_until_last_request(&self, buffered: usize) -> u32 {
-        let smallest = self.frames.iter().map(Bytes::len).min().unwrap_or(0);
-        let before_last = (WINDOW - 1).saturating_sub(self.frames.len());
-        // The margin covers the size fields, and batches that are slightly larger.
-        let margin = if before_last == 0 { 0 } else { smallest / 8 };
-        let bytes = (before_last * smallest + margin).saturating_sub(buffered) + 1;
-
-        u32::try_from(bytes).unwrap_or(u32::MAX)
+    fn smallest_frame(&self) -> usize {
+        self.frames.iter().map(Bytes::len).min().unwrap_or(0)
     }
 
     fn mean_wait(&self) -> Duration {
@@ -172,6 +181,9 @@ impl<S: Service> Connection<S> {
             self.coalescer.on_group_complete(
                 self.last_progress.saturating_duration_since(held.waiting_since),
             );
+
+            let window_bytes = bytes_until_last_request(held.smallest_frame(), 0, 0);
+            self.on_complete_window(window_bytes);
         }
         self.release_held()
     }
@@ -203,7 +215,7 @@ impl<S: Service> Connection<S> {
                 self.last_progress,
                 self.slots.len(),
             );
-            if !held.is_past_deadline(cx) {
+            if !held.is_past_deadline(&self.stream, cx) {
                 return Ok(false);
             }
 
@@ -222,7 +234,7 @@ impl<S: Service> Connection<S> {
             held.deadline = held.waiting_since + self.coalescer.request_wait();
         }
 
-        if held.is_past_deadline(cx) {
+        if held.is_past_deadline(&self.stream, cx) {
             held.phase = Phase::Expired;
             self.set_low_watermark(1)?;
 
@@ -232,10 +244,10 @@ impl<S: Service> Connection<S> {
         }
 
         let received = self.reader.buffered_len() + self.stream.undecrypted_bytes_max();
-        let bytes = held.bytes_until_last_request(received);
+        let bytes = bytes_until_last_request(held.smallest_frame(), held.frames.len(), received);
 
         // This only saves wake-ups, so a system that rejects it needs no error.
-        let _ = self.set_low_watermark(limit_low_watermark(bytes, self.stream.tcp()));
+        let _ = self.set_low_watermark(limit_low_watermark(bytes, self.stream.as_fd()));
         Ok(false)
     }
 
@@ -243,19 +255,29 @@ impl<S: Service> Connection<S> {
         if let Some(held) = &mut self.held
             && held.low_watermark != bytes
         {
-            ottla_sys::set_receive_low_watermark(self.stream.tcp().as_fd(), bytes)?;
+            self.stream.set_low_watermark(bytes)?;
             held.low_watermark = bytes;
         }
         Ok(())
     }
 }
 
+/// The number of further bytes with which the last request of a window has probably begun to arrive.
+fn bytes_until_last_request(frame_len: usize, held: usize, buffered: usize) -> u32 {
+    let before_last = (WINDOW - 1).saturating_sub(held);
+    // The margin covers the size fields, and batches that are slightly larger.
+    let margin = if before_last == 0 { 0 } else { frame_len / 8 };
+    let bytes = (before_last * frame_len + margin).saturating_sub(buffered) + 1;
+
+    u32::try_from(bytes).unwrap_or(u32::MAX)
+}
+
 /// For a higher value, Linux may resize the receive buffer and shrink the TCP window.
-fn limit_low_watermark(bytes: u32, socket: &TcpStream) -> u32 {
+pub(super) fn limit_low_watermark(bytes: u32, socket: BorrowedFd<'_>) -> u32 {
     if bytes == 1 {
         return bytes;
     }
 
-    let buffer_bytes = socket2::SockRef::from(socket).recv_buffer_size().unwrap_or(0);
+    let buffer_bytes = socket2::SockRef::from(&socket).recv_buffer_size().unwrap_or(0);
     u32::try_from(buffer_bytes / 4).unwrap_or(u32::MAX).clamp(1, bytes)
 }
