@@ -172,13 +172,16 @@ impl Service for Dispatcher {
     /// A producer with a backlog sends full batches. Large requests wait only for a disk at its limit; otherwise it
     /// gains more to receive one while the previous is synced.
     fn coalesces(&self, frame: &Bytes) -> bool {
-        const LARGE_REQUEST_BYTES: usize = 64 << 10;
-
         self.coalescing.is_enabled
             && is_produce(frame)
             && frame.len() >= api::produce::FULL_BATCH_BYTES_MIN
             && (frame.len() <= LARGE_REQUEST_BYTES
                 || self.parts.replicas.directories.is_any_saturated())
+    }
+
+    /// Thread wakeups are a large part of the cost only if the group is small.
+    fn wants_dedicated_thread(&self, frame: &Bytes) -> bool {
+        frame.len() <= LARGE_REQUEST_BYTES
     }
 
     /// The producer stops while its window is handled. That costs no throughput if other work needs the CPUs.
@@ -213,6 +216,9 @@ impl Service for Dispatcher {
         handled
     }
 }
+
+/// A larger Produce request is worth a sync of its own.
+const LARGE_REQUEST_BYTES: usize = 64 << 10;
 
 fn is_produce(frame: &Bytes) -> bool {
     frame.first_chunk().is_some_and(|key| i16::from_be_bytes(*key) == ApiKey::Produce.key())

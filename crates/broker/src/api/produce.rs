@@ -82,16 +82,46 @@ pub(crate) fn handle_pipelined(
             ProduceState::validate_and_queue(parts, ctx, request_index, request, &mut appends)
         })
         .collect();
-    append_all(parts, &mut appends, shares_one_sync, &mut states);
+
+    let syncer = choose_syncer(&appends, shares_one_sync, bytes);
+    append_all(parts, &mut appends, syncer, &mut states);
+    if syncer == Syncer::CurrentThread {
+        states.iter_mut().for_each(|state| state.syncs_on_current_thread = true);
+    }
 
     states.into_iter().map(|state| state.validate_then_reply(parts)).collect()
+}
+
+/// The thread that syncs the batches of requests that arrived together.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Syncer {
+    /// The flusher, which starts after the first partition's append.
+    FlusherAtOnce,
+    /// The flusher, which starts after the appends that fit one commit.
+    FlusherAfterAppends,
+    /// The connection's dedicated thread, after all appends.
+    CurrentThread,
+}
+
+fn choose_syncer(appends: &[PendingAppend], shares_one_sync: bool, bytes: usize) -> Syncer {
+    // The flushers of several directories work in parallel.
+    let is_in_one_directory =
+        || appends.chunk_by(|a, b| a.partition.is_in_same_directory(&b.partition)).count() == 1;
+
+    if !shares_one_sync {
+        Syncer::FlusherAtOnce
+    } else if ottla_net::may_block() && bytes <= DEFERRED_BYTES_MAX && is_in_one_directory() {
+        Syncer::CurrentThread
+    } else {
+        Syncer::FlusherAfterAppends
+    }
 }
 
 /// Appends batches, and records each result in the state of its request.
 fn append_all(
     parts: &NodeParts,
     appends: &mut [PendingAppend],
-    shares_one_sync: bool,
+    syncer: Syncer,
     states: &mut [ProduceState],
 ) {
     // The sort is stable, so a partition's batches keep their order.
@@ -107,7 +137,11 @@ fn append_all(
             deferred_bytes = 0;
         }
 
-        let is_deferred = shares_one_sync && runs.peek().is_some() && !fills_a_commit;
+        let is_deferred = match syncer {
+            Syncer::FlusherAtOnce => false,
+            Syncer::FlusherAfterAppends => runs.peek().is_some() && !fills_a_commit,
+            Syncer::CurrentThread => true,
+        };
         let sync_start = if is_deferred { SyncStart::WhenAwaited } else { SyncStart::Immediate };
         append_to_partition(parts, run, sync_start, states);
     }
@@ -148,6 +182,8 @@ struct ProduceState {
     pending_acks: InlineVec<PendingAck>,
     failed: Option<ErrorCode>,
     has_null_records: bool,
+    /// Whether the appends have left their sync to the request; see [`Syncer::CurrentThread`].
+    syncs_on_current_thread: bool,
     /// Set if the batches must wait for schema validation first.
     validation: Option<Box<schemas::PendingValidation>>,
     /// Set if the transaction coordinator must verify the partitions first.
@@ -175,6 +211,7 @@ impl ProduceState {
             pending_acks: InlineVec::new(),
             failed: None,
             has_null_records: partitions.any(|partition| partition.records.is_none()),
+            syncs_on_current_thread: false,
             validation: None,
             verification: None,
         };
@@ -357,11 +394,7 @@ impl ProduceState {
                 // for the commit too.
                 let must_commit =
                     self.acks == Some(Acks::All) || replicas.node.may_be_fenced_early();
-                let is_committed = || {
-                    appended.last_offset < partition.high_watermark()
-                        && partition.check_committed(&appended).is_ok()
-                };
-                if must_commit && !is_committed() {
+                if must_commit && !is_committed(partition, &appended) {
                     self.pending_acks.push(PendingAck {
                         partition: partition.clone(),
                         position,
@@ -429,6 +462,8 @@ impl ProduceState {
     fn reply_after_appends(self, parts: &Arc<NodeParts>) -> Reply<ProduceResponse> {
         let Self { version, listener, acks, timeout, mut response, pending_acks, failed, .. } =
             self;
+        let syncs_on_current_thread = self.syncs_on_current_thread;
+
         if acks == Some(Acks::None) {
             // The producer reads no response, so as in Kafka it learns of the error when the connection closes
             // (KAFKA-1113).
@@ -447,6 +482,11 @@ impl ProduceState {
         // Without `Reply::later`, and with the response borrowed, the future holds only one copy of its state.
         Reply::Later(Box::pin(async move {
             if acks == Some(Acks::All) {
+                // Not during the append, because `request_percentage` would count the wait for the disk.
+                if syncs_on_current_thread && ottla_net::may_block() {
+                    pending_acks.iter().for_each(|ack| ack.partition.sync_on_current_thread());
+                }
+
                 wait_for_high_watermark(
                     &parts.node,
                     &parts.telemetry,
@@ -491,6 +531,11 @@ fn append_to_partition(
     }
 }
 
+/// Takes the partition's lock only if the high watermark has passed the append.
+fn is_committed(partition: &Partition, appended: &AppendResult) -> bool {
+    appended.last_offset < partition.high_watermark() && partition.check_committed(appended).is_ok()
+}
+
 fn result_at(
     response: &mut ProduceResponse,
     position: ResponsePosition,
@@ -513,7 +558,8 @@ fn client_batch(
         return Err(Rejection::with_message(ErrorCode::InvalidRecord, text));
     }
     let admission = Admission::default();
-    let may_keep_buffer = ctx.bytes > OWN_BUFFER_REQUEST_BYTES;
+    // A connection that may block expects no request before these have their responses.
+    let may_keep_buffer = ctx.bytes > OWN_BUFFER_REQUEST_BYTES || ottla_net::may_block();
     Ok(ClientBatch { records, version: ctx.version, acks, admission, may_keep_buffer })
 }
 
@@ -546,6 +592,10 @@ async fn wait_for_high_watermark(
     pending_acks: &[PendingAck],
     timeout: Duration,
 ) {
+    if pending_acks.iter().all(|ack| is_committed(&ack.partition, &ack.appended)) {
+        return;
+    }
+
     let wait = watch_high_watermarks(pending_acks);
     // A timeout is a normal outcome: the result of each partition is checked below.
     if tokio::time::timeout(timeout, wait.wait_for_all_events()).await.is_err() {

@@ -1,8 +1,10 @@
 //! Features that each work alone, but where one broke an assumption of the other.
 
+mod dedicated_thread;
 mod imports;
 pub(crate) mod isolation;
 mod journal;
+mod load_faults;
 mod lost_snapshots;
 mod offline_moves;
 mod page_cache;

@@ -95,7 +95,12 @@ impl PendingValidation {
         }
 
         let mut ready = state.admit_or_verify(parts, transactional_id.as_ref(), valid);
-        super::append_all(parts, &mut ready, true, std::slice::from_mut(state));
+        super::append_all(
+            parts,
+            &mut ready,
+            super::Syncer::FlusherAfterAppends,
+            std::slice::from_mut(state),
+        );
     }
 }
 

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use ottla_sim_os::{Control, DiskState};
-use ottla_testkit::{DiskFiller, Node, NodeKind, files_below, free_address, http_get, wait_until};
+use ottla_testkit::{Node, NodeKind, files_below, free_address, http_get, wait_until};
 
+use super::load_faults::{Fault, inject};
 use super::{TIMEOUT, options, start_on_own_host};
 use crate::group_commit::RawProducer;
 
@@ -16,14 +17,6 @@ const VALUE_BYTES: usize = 30_000;
 /// The journal gets an eighth, so its files are reused.
 const DISK_BYTES: u64 = 64 << 20;
 const REQUESTS_MAX: usize = 70;
-
-#[derive(Clone, Copy, Debug)]
-enum Fault {
-    PowerCut,
-    Disk(DiskState),
-    FullDisk,
-    Shutdown,
-}
 
 fn start_node(http: &str, is_write_through: bool, io_threads: &str) -> Result<Node> {
     let properties =
@@ -76,34 +69,6 @@ fn produce_until_failure(bootstrap: &str, has_ended: &AtomicBool) -> Result<Vec<
 
     has_ended.store(true, Ordering::Relaxed);
     Ok(ends)
-}
-
-fn inject(node: &mut Node, fault: Fault, has_ended: &AtomicBool) -> Result<()> {
-    let wait_for_producer =
-        || wait_until("the end of the load", TIMEOUT, || has_ended.load(Ordering::Relaxed));
-
-    match fault {
-        Fault::PowerCut => {}
-        Fault::Shutdown => _ = node.stop()?,
-        Fault::Disk(state) => {
-            Control::SetDisk(node.data_dir(), state).apply()?;
-            wait_for_producer()?;
-        }
-        Fault::FullDisk => {
-            let ballast = DiskFiller::create(&node.data_dir())?;
-            ballast.fill_until_free(500_000)?;
-            wait_for_producer()?;
-
-            drop(ballast);
-            std::fs::File::open(node.data_dir())?.sync_all()?;
-        }
-    }
-
-    Control::CutPower(1).apply()?;
-    if node.process().is_ok() {
-        node.kill9()?;
-    }
-    Control::SetDisk(node.data_dir(), DiskState::Healthy).apply()
 }
 
 fn check_nothing_is_lost(fault: Fault, is_write_through: bool, io_threads: &str) -> Result<()> {
