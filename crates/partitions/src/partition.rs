@@ -351,8 +351,8 @@ impl<S: Storage> Partition<S> {
         }
     }
 
-    /// Runs a sync that an append has [deferred](SyncStart::WhenAwaited), and blocks while it does. It may also leave the
-    /// sync to other threads, so the caller must still wait for the high watermark.
+    /// Runs the [deferred](SyncStart::WhenAwaited) syncs of this partition and the others in its directory, and blocks while
+    /// it does. It may also leave them to other threads, so the caller must still wait for the high watermark.
     pub fn sync_on_current_thread(&self) {
         if self.flush_queued.load(Ordering::Acquire) {
             self.directory.load_full().sync_on_current_thread();

@@ -85,8 +85,14 @@ pub(crate) fn handle_pipelined(
 
     let syncer = choose_syncer(&appends, shares_one_sync, bytes);
     append_all(parts, &mut appends, syncer, &mut states);
-    if syncer == Syncer::CurrentThread {
-        states.iter_mut().for_each(|state| state.syncs_on_current_thread = true);
+
+    // One round covers all requests. A second one would only delay them for other clients' appends.
+    let is_waiting =
+        |state: &&mut ProduceState| state.acks == Some(Acks::All) && !state.pending_acks.is_empty();
+    if syncer == Syncer::CurrentThread
+        && let Some(first) = states.iter_mut().find(is_waiting)
+    {
+        first.syncs_on_current_thread = true;
     }
 
     states.into_iter().map(|state| state.validate_then_reply(parts)).collect()
@@ -182,7 +188,7 @@ struct ProduceState {
     pending_acks: InlineVec<PendingAck>,
     failed: Option<ErrorCode>,
     has_null_records: bool,
-    /// Whether the appends have left their sync to the request; see [`Syncer::CurrentThread`].
+    /// Whether this request runs the sync for all that arrived with it; see [`Syncer::CurrentThread`].
     syncs_on_current_thread: bool,
     /// Set if the batches must wait for schema validation first.
     validation: Option<Box<schemas::PendingValidation>>,
@@ -483,8 +489,11 @@ impl ProduceState {
         Reply::Later(Box::pin(async move {
             if acks == Some(Acks::All) {
                 // Not during the append, because `request_percentage` would count the wait for the disk.
-                if syncs_on_current_thread && ottla_net::may_block() {
-                    pending_acks.iter().for_each(|ack| ack.partition.sync_on_current_thread());
+                if syncs_on_current_thread
+                    && ottla_net::may_block()
+                    && let Some(ack) = pending_acks.first()
+                {
+                    ack.partition.sync_on_current_thread();
                 }
 
                 wait_for_high_watermark(
