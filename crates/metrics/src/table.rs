@@ -218,7 +218,8 @@ areas! {
         REQUEST_QUEUE = gauge("kafka.network", "RequestChannel", "RequestQueueSize"),
             "Number of async tasks in the worker threads' shared queue; Ottla has no request queue.";
         NETWORK_IDLE = gauge("kafka.network", "SocketServer", "NetworkProcessorAvgIdlePercent"),
-            "Average fraction of time the worker threads were recently idle, from 0 to 1.";
+            "Average fraction of time the worker threads were recently idle, from 0 to 1. The CPU time of \
+             connections' dedicated threads counts as theirs.";
         MEMORY_POOL_AVAILABLE = gauge("kafka.network", "SocketServer", "MemoryPoolAvailable"),
             "Bytes available in the request memory pool, which all connections share.";
         MEMORY_POOL_USED = gauge("kafka.network", "SocketServer", "MemoryPoolUsed"),

@@ -5,17 +5,17 @@ use std::task::Poll;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-thread_local!(static MAY_BLOCK: Cell<bool> = const { Cell::new(false) });
+thread_local!(static SERVICE_MAY_BLOCK: Cell<bool> = const { Cell::new(false) });
 
 /// Whether a service may wait for a disk now, in its call or in the first poll of a response. That is so if the
 /// connection has a [dedicated thread](crate::Service::wants_dedicated_thread), and all requests of its client have
 /// been read.
 pub fn may_block() -> bool {
-    MAY_BLOCK.get()
+    SERVICE_MAY_BLOCK.get()
 }
 
 pub(crate) fn set_may_block(may_block: bool) {
-    MAY_BLOCK.set(may_block);
+    SERVICE_MAY_BLOCK.set(may_block);
 }
 
 /// Runs a function that may block. On a multi-threaded runtime, another thread takes over this thread's tasks in the

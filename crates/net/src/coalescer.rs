@@ -39,6 +39,9 @@ const BACKOFF_MAX: u8 = 64;
 /// With slower responses, groups are too rare for their thread wakeups to matter.
 const FAST_RESPONSE_MAX: Duration = Duration::from_millis(5);
 
+/// While requests stay unread until their window is complete, one of this many groups is still timed.
+const TIMED_GROUP_INTERVAL: u16 = 8;
+
 /// The coalescing state of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Coalescer {
@@ -66,6 +69,11 @@ impl Coalescer {
     /// Whether the recent groups have been bursts, as from a lasting backlog.
     pub(crate) fn has_full_credit(&self) -> bool {
         self.credit == CREDIT_MAX
+    }
+
+    /// Whether the next group's requests may stay unread until the last one arrives. It then always looks like a burst.
+    pub(crate) fn may_skip_timing(&self) -> bool {
+        self.has_full_credit() && !self.remaining_groups.is_multiple_of(TIMED_GROUP_INTERVAL)
     }
 
     pub(crate) fn has_fast_responses(&self) -> bool {
@@ -248,6 +256,19 @@ mod tests {
         }
 
         assert!((10..25).contains(&delays), "{delays}");
+    }
+
+    #[test]
+    fn untimed_groups_do_not_hide_the_end_of_a_backlog() {
+        let mut coalescer = active();
+        (0..=CREDIT_MAX).for_each(|_| coalescer.on_group_complete(Duration::ZERO));
+        assert!(coalescer.may_skip_timing());
+
+        for _ in 0..TIMED_GROUP_INTERVAL + u16::from(CREDIT_MAX / TIMEOUT_PENALTY) {
+            let is_timed = !coalescer.may_skip_timing();
+            coalescer.on_group_complete(REQUEST_WAIT_MIN * 2 * u32::from(is_timed));
+        }
+        assert!(!coalescer.is_active());
     }
 
     #[test]

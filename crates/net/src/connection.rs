@@ -308,6 +308,8 @@ impl<S: Service> Connection<S> {
             match self.handle_requests(cx) {
                 Err(close_reason) => return Poll::Ready(self.final_flush(cx, close_reason)),
                 Ok(ReadOutcome::Progress) => {}
+                // A dedicated thread can outlive the runtime's timers. Without progress, it soon returns to them.
+                Ok(ReadOutcome::Blocked) if self.stream.is_detached() => return Poll::Pending,
                 Ok(ReadOutcome::Blocked) => return self.poll_timeouts(cx),
             }
         }

@@ -17,8 +17,8 @@ use crate::handshake::TlsPeer;
 /// Turns request frames into responses.
 ///
 /// The server calls [`Service::call`] for each frame of a connection in order, on the connection's task, so it must not
-/// block, unless it has asked for a [dedicated thread](Self::wants_dedicated_thread). A request that must wait returns [`Handled::Later`]. Several requests of a connection may wait at the same
-/// time; their responses are still sent in request order.
+/// block, except while [`may_block`](crate::may_block) is true. A request that must wait returns [`Handled::Later`].
+/// Several requests of a connection may wait at the same time; their responses are still sent in request order.
 pub trait Service: Send + Sync + 'static {
     /// Per-connection state, such as the authenticated user.
     type Session: Send + 'static;

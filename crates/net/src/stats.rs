@@ -1,6 +1,7 @@
 //! Network counters, used only for metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
 use crate::shards::WorkerShards;
 
@@ -14,6 +15,7 @@ pub struct NetStats {
     pub(crate) malformed: AtomicU64,
     pub(crate) handshakes: AtomicU64,
     pub(crate) failed_handshakes: AtomicU64,
+    pub(crate) dedicated_thread_cpu_nanos: AtomicU64,
     pub(crate) traffic: WorkerShards<Traffic>,
 }
 
@@ -49,6 +51,8 @@ pub struct StatsSnapshot {
     pub received_bytes: u64,
     /// Plaintext bytes written to clients.
     pub sent_bytes: u64,
+    /// The CPU time of all [dedicated threads](crate::Service::wants_dedicated_thread), which the runtime's metrics omit.
+    pub dedicated_thread_cpu_time: Duration,
 }
 
 impl NetStats {
@@ -67,6 +71,9 @@ impl NetStats {
             requests: self.traffic.iter().map(|it| it.requests.load(Relaxed)).sum(),
             received_bytes: self.traffic.iter().map(|it| it.received_bytes.load(Relaxed)).sum(),
             sent_bytes: self.traffic.iter().map(|it| it.sent_bytes.load(Relaxed)).sum(),
+            dedicated_thread_cpu_time: Duration::from_nanos(
+                self.dedicated_thread_cpu_nanos.load(Relaxed),
+            ),
         }
     }
 

@@ -79,3 +79,37 @@ impl Wake for Shared {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use rustix::event::{PollFd, PollFlags, Timespec, poll};
+
+    use super::*;
+
+    /// Waits with a timeout of zero. Returns whether a wakeup had come before, and whether the descriptor was readable.
+    fn wait(thread: &ThreadWaker, while_waiting: impl FnOnce()) -> (bool, bool) {
+        let mut seen = (false, false);
+        let waited = thread.wait(|wakeups, is_woken| {
+            while_waiting();
+            let mut fds = [PollFd::new(&wakeups, PollFlags::IN)];
+            seen = (is_woken, poll(&mut fds, Some(&Timespec::default()))? == 1);
+            Ok(seen.1)
+        });
+
+        waited.unwrap();
+        seen
+    }
+
+    #[test]
+    fn wakeup_ends_exactly_one_wait() {
+        let thread = ThreadWaker::new().unwrap();
+        let waker = thread.waker();
+
+        waker.wake_by_ref();
+        assert_eq!(wait(&thread, || {}), (true, false));
+        assert_eq!(wait(&thread, || {}), (false, false));
+
+        assert_eq!(wait(&thread, || waker.wake_by_ref()), (false, true));
+        assert_eq!(wait(&thread, || {}), (false, false));
+    }
+}

@@ -14,7 +14,7 @@ use ottla_net::{
     ServerOptions, Service, ServiceResponse, may_block,
 };
 use parking_lot::Mutex;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::watch;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -116,7 +116,10 @@ impl Service for TestService {
     }
 
     fn closed(&self, (): (), _: &Arc<ConnectionContext>) {
-        let _ = self.events.send(Event::Closed);
+        // A service may spawn tasks here.
+        if Handle::try_current().is_ok() {
+            let _ = self.events.send(Event::Closed);
+        }
     }
 }
 
@@ -245,6 +248,18 @@ fn incomplete_window_must_not_block() {
 }
 
 #[test]
+fn requests_of_a_larger_window_must_not_block() {
+    repeat_on_new_thread(|_server, mut client| {
+        // They are small enough for one read.
+        client.send_sized(b"abcdef", 1);
+        let places = [client.receive(b"abcde"), client.receive(b"f")];
+
+        assert!(!places.contains(&Place::ThreadThatMayBlock));
+        places == [Place::Thread; 2]
+    });
+}
+
+#[test]
 fn connection_without_full_windows_returns_to_the_runtime_and_can_move_again() {
     let server = TestServer::start(ServerOptions::default());
     let mut client = server.connect_on_thread();
@@ -262,6 +277,17 @@ fn silent_connection_gives_its_thread_to_another_and_is_still_served() {
     // It is below any low watermark that the thread has set.
     silent.send_sized(b"a", 1);
     assert_eq!(silent.receive(b"a"), Place::Runtime);
+}
+
+#[test]
+fn cpu_time_of_a_thread_is_counted() {
+    let options = ServerOptions::default();
+    let stats = options.stats.clone();
+    let server = TestServer::start(options);
+
+    let mut client = server.connect_on_thread();
+    repeat_until_true(|| client.exchange(b"a") == Place::Runtime);
+    assert!(stats.snapshot().dedicated_thread_cpu_time > Duration::ZERO);
 }
 
 #[test]
@@ -387,15 +413,20 @@ fn shutdown_waits_for_a_blocked_request() {
 }
 
 #[test]
-fn dropped_server_closes_the_connection() {
+fn dropped_server_closes_the_connection_of_a_blocked_thread() {
     repeat_on_new_thread(|mut server, mut client| {
-        client.send(b"Wbcde");
-        let has_started = server.has_started_on_thread();
+        let gate = server.service.gate.lock();
+        client.send(b"Bbcde");
+        if !server.has_started_on_thread() {
+            return false;
+        }
 
         server.server = None;
-        assert_eq!(server.next_event(), Event::Closed);
         client.expect_close();
-        has_started
+
+        drop(gate);
+        assert_eq!(server.next_event(), Event::Closed);
+        true
     });
 }
 

@@ -141,7 +141,11 @@ fn register_idle_ratios(telemetry: &Arc<Telemetry>) {
         register_gauge(telemetry, definition, &[], move |s| {
             let metrics = runtime.metrics();
             let workers = metrics.num_workers();
-            let busy = (0..workers).map(|worker| metrics.worker_total_busy_duration(worker)).sum();
+            let workers_busy: Duration =
+                (0..workers).map(|worker| metrics.worker_total_busy_duration(worker)).sum();
+
+            // Dedicated threads do the workers' job, on the same CPUs.
+            let busy = workers_busy + s.requests.net.snapshot().dedicated_thread_cpu_time;
             let workers = u32::try_from(workers).unwrap_or(u32::MAX);
             idleness.read(s.node.clock.now(), busy, workers)
         });

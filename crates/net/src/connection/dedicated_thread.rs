@@ -5,10 +5,14 @@
 //! connection by that. See `docs/decisions/dedicated-thread.md`.
 
 use std::io;
+use std::net::Shutdown;
 use std::os::fd::AsFd as _;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use rustix::time::{ClockId, clock_gettime};
 use tokio::net::TcpStream;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
@@ -20,6 +24,7 @@ use crate::blocking::set_may_block;
 use crate::coalescer::WINDOW;
 use crate::detached_socket::DetachedSocket;
 use crate::service::Service;
+use crate::stats::NetStats;
 use crate::thread_waker::ThreadWaker;
 use crate::transport::Transport;
 
@@ -42,6 +47,44 @@ pub(super) struct CompleteWindow {
     bytes: u32,
 }
 
+/// Adds the current thread's CPU time to the server's statistics, periodically and when it is dropped.
+struct CpuTimeReporter {
+    stats: Arc<NetStats>,
+    reported_nanos: u64,
+    next_report: Instant,
+}
+
+impl CpuTimeReporter {
+    /// Reading the clock takes a system call.
+    const INTERVAL: Duration = Duration::from_millis(100);
+
+    fn new(stats: Arc<NetStats>) -> Self {
+        Self { stats, reported_nanos: 0, next_report: Instant::now() + Self::INTERVAL }
+    }
+
+    fn report_if_due(&mut self, now: Instant) {
+        if now >= self.next_report {
+            self.next_report = now + Self::INTERVAL;
+            self.report();
+        }
+    }
+
+    fn report(&mut self) {
+        let time = clock_gettime(ClockId::ThreadCPUTime);
+        let Ok(nanos) = u64::try_from(time.tv_sec * 1_000_000_000 + time.tv_nsec) else { return };
+
+        let added = nanos.saturating_sub(self.reported_nanos);
+        self.stats.dedicated_thread_cpu_nanos.fetch_add(added, Relaxed);
+        self.reported_nanos = nanos;
+    }
+}
+
+impl Drop for CpuTimeReporter {
+    fn drop(&mut self) {
+        self.report();
+    }
+}
+
 /// The connection, and the reason if it has ended.
 type Served<S> = (Connection<S>, Option<CloseReason>);
 
@@ -49,12 +92,19 @@ type Served<S> = (Connection<S>, Option<CloseReason>);
 struct ThreadHandle<S: Service> {
     result: oneshot::Receiver<Served<S>>,
     waker: Waker,
+    /// The socket's descriptor for the return to the runtime.
+    spare_socket: Option<std::net::TcpStream>,
 }
 
 impl<S: Service> Drop for ThreadHandle<S> {
     fn drop(&mut self) {
         self.result.close();
         self.waker.wake_by_ref();
+
+        // A hung disk may block the thread, and the client must not wait for that.
+        if let Some(socket) = &self.spare_socket {
+            let _ = socket.shutdown(Shutdown::Both);
+        }
     }
 }
 
@@ -63,7 +113,8 @@ impl<S: Service> Connection<S> {
     pub(super) fn on_complete_window(&mut self, bytes: u32) {
         let last_frame = self.held.as_deref().and_then(HeldRequests::last_frame);
         let is_wanted = |frame| self.shared.service.wants_dedicated_thread(frame);
-        if !self.slots.is_empty() || !last_frame.is_some_and(is_wanted) {
+        let is_whole_window = self.slots.is_empty() && self.reader.buffered_len() == 0;
+        if !is_whole_window || !last_frame.is_some_and(is_wanted) {
             return;
         }
 
@@ -88,7 +139,7 @@ impl<S: Service> Connection<S> {
         mut self,
         permit: OwnedSemaphorePermit,
     ) -> Option<Served<S>> {
-        let (start, mut thread, [detached, spare]) = match self.start_thread(permit) {
+        let (start, mut thread, detached) = match self.start_thread(permit) {
             Ok(started) => started,
             Err(error) => {
                 tracing::debug!(peer = %self.context.peer, %error, "failed to start a dedicated thread");
@@ -104,19 +155,21 @@ impl<S: Service> Connection<S> {
         start.send(self).ok()?;
 
         let (mut connection, close_reason) = (&mut thread.result).await.ok()?;
-        let failure = connection.attach_socket(spare).err().map(CloseReason::Io);
+        let failure =
+            connection.attach_socket(thread.spare_socket.take()?).err().map(CloseReason::Io);
         Some((connection, close_reason.or(failure)))
     }
 
-    /// Acquires all that can be lacking, and starts a thread that waits for the connection. Returns a descriptor of the
-    /// socket for the thread, and one for the return to the runtime.
+    /// Acquires all that can be lacking, and starts a thread that waits for the connection. Also returns the thread's
+    /// descriptor of the socket.
     fn start_thread(
         &mut self,
         permit: OwnedSemaphorePermit,
-    ) -> io::Result<(oneshot::Sender<Self>, ThreadHandle<S>, [std::net::TcpStream; 2])> {
+    ) -> io::Result<(oneshot::Sender<Self>, ThreadHandle<S>, std::net::TcpStream)> {
         self.set_low_watermark(1)?;
         let duplicate = || self.stream.as_fd().try_clone_to_owned().map(Into::into);
-        let sockets = [duplicate()?, duplicate()?];
+        let detached = duplicate()?;
+        let spare_socket = Some(duplicate()?);
 
         let thread_waker = ThreadWaker::new()?;
         let waker = thread_waker.waker();
@@ -125,8 +178,9 @@ impl<S: Service> Connection<S> {
         let runtime = Handle::current();
 
         std::thread::Builder::new().name("connection".to_owned()).spawn(move || {
-            let Ok(mut connection) = started.blocking_recv() else { return };
+            // It is first, because the service may need the runtime when a panic drops the connection.
             let _runtime = runtime.enter();
+            let Ok(mut connection) = started.blocking_recv() else { return };
 
             let close_reason = connection.serve_detached(&thread_waker, || finish.is_closed());
             drop(permit);
@@ -135,7 +189,7 @@ impl<S: Service> Connection<S> {
             let _ = finish.send((connection, close_reason));
         })?;
 
-        Ok((start, ThreadHandle { result, waker }, sockets))
+        Ok((start, ThreadHandle { result, waker, spare_socket }, detached))
     }
 
     fn attach_socket(&mut self, spare: std::net::TcpStream) -> io::Result<()> {
@@ -156,6 +210,7 @@ impl<S: Service> Connection<S> {
         let waker = thread_waker.waker();
         let mut cx = Context::from_waker(&waker);
         let mut idle_deadline = Instant::now() + IDLE_MAX;
+        let mut cpu_time = CpuTimeReporter::new(self.shared.stats.clone());
 
         while !is_aborted() {
             if let Poll::Ready(close_reason) = self.poll(&mut cx) {
@@ -166,7 +221,10 @@ impl<S: Service> Connection<S> {
             if let Some(window) = window {
                 idle_deadline = window.received + IDLE_MAX;
             }
-            if Instant::now() >= idle_deadline || !self.coalescer.has_fast_responses() {
+
+            let now = Instant::now();
+            cpu_time.report_if_due(now);
+            if now >= idle_deadline || !self.coalescer.has_fast_responses() {
                 break;
             }
 
@@ -184,14 +242,16 @@ impl<S: Service> Connection<S> {
         window: Option<CompleteWindow>,
         deadline: Instant,
     ) -> io::Result<()> {
-        let is_between_windows = self.coalescer.is_active()
-            && self.held.is_none()
+        let is_between_windows = self.held.is_none()
             && self.slots.is_empty()
             && self.output.is_empty()
             && self.reader.buffered_len() == 0;
         let Transport::Detached(socket) = &mut self.stream else { return Ok(()) };
 
-        if is_between_windows && let Some(window) = window {
+        if is_between_windows
+            && self.coalescer.may_skip_timing()
+            && let Some(window) = window
+        {
             socket.set_low_watermark(limit_low_watermark(window.bytes, socket.as_fd()));
             let waited = socket.wait(waker, self.coalescer.request_wait() + TIMER_RESOLUTION);
             socket.set_low_watermark(1);
@@ -199,7 +259,9 @@ impl<S: Service> Connection<S> {
             return waited;
         }
 
-        let held_deadline = self.held.as_ref().map(|held| held.deadline() + TIMER_RESOLUTION);
+        // A closing connection never releases its held requests.
+        let held = self.held.as_ref().filter(|_| self.closing.is_none());
+        let held_deadline = held.map(|held| held.deadline() + TIMER_RESOLUTION);
         let deadline = held_deadline.map_or(deadline, |held| held.min(deadline));
         socket.wait(waker, deadline.saturating_duration_since(Instant::now()))
     }

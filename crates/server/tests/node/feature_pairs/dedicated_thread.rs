@@ -155,7 +155,7 @@ fn full_disk_loses_no_acknowledged_window() -> Result<()> {
 }
 
 #[test]
-fn shutdown_completes_a_running_window() -> Result<()> {
+fn shutdown_loses_no_acknowledged_window() -> Result<()> {
     simulated!(only);
     check_nothing_is_lost(Fault::Shutdown, 1).map(drop)
 }
