@@ -38,7 +38,7 @@ mod runtimes;
 mod security;
 
 use dynamic_listeners::StaticListeners;
-use runtimes::ControlPlane;
+use runtimes::{ControlPlane, HangMonitorTask};
 use security::NodeSecurity;
 
 pub(crate) use certificates::Certificates;
@@ -226,6 +226,8 @@ pub struct Node {
     http: Option<HttpServer>,
     /// Background tasks that shutdown aborts, such as those that report this node's state to the controller.
     tasks: Vec<JoinHandle<()>>,
+    /// Only a broker has one. Unlike `tasks`, it runs until the connections are closed.
+    hang_monitor: Option<HangMonitorTask>,
     /// Holds the lock on a dedicated metadata log directory.
     _metadata_directory: Option<OpenedDirectory>,
     _control_plane: ControlPlane,
@@ -305,8 +307,12 @@ impl Node {
 
         let (server, lifecycle, mut tasks) =
             Self::serve(&parts, &control_plane, listeners, static_listeners);
-        tasks.extend(Self::spawn_maintenance_tasks(&parts, &control_plane, publisher));
+        tasks.extend(Self::spawn_maintenance_tasks(&parts, publisher));
         tasks.extend(metadata_directory.as_ref().map(metadata::spawn_reserved_space_task));
+        let hang_monitor = parts.node.is_broker().then(|| {
+            control_plane.spawn_hang_monitor(parts.replicas.clone(), parts.connections.clone())
+        });
+
         let http = Self::start_telemetry(&parts, http, options.console, &mut tasks);
         if let Some(listener) = registry {
             schema_registry::serve(&parts, listener)?;
@@ -324,6 +330,7 @@ impl Node {
             mover,
             http,
             tasks,
+            hang_monitor,
             _metadata_directory: metadata_directory,
             _control_plane: control_plane,
         })
@@ -374,7 +381,6 @@ impl Node {
 
     fn spawn_maintenance_tasks(
         parts: &Arc<NodeParts>,
-        control_plane: &ControlPlane,
         publisher: Publisher,
     ) -> Vec<JoinHandle<()>> {
         let directories = parts.replicas.directories.clone();
@@ -384,11 +390,6 @@ impl Node {
                 directories.send_leader_checks().await
             })),
         ];
-        if parts.node.is_broker() {
-            tasks.push(
-                control_plane.spawn_hang_monitor(parts.replicas.clone(), parts.connections.clone()),
-            );
-        }
         tasks.extend(security::start_refresh_tasks(parts));
         tasks
     }
@@ -501,6 +502,9 @@ impl Node {
         for task in self.tasks {
             task.abort();
         }
+        if let Some(monitor) = &self.hang_monitor {
+            monitor.begin_shutdown();
+        }
 
         // Resign while the other controllers can still reach this node, because they may need its vote.
         let election_timeout = node.config.load().quorum.election_timeout;
@@ -518,6 +522,9 @@ impl Node {
         let report = self.server.shutdown(timeout / 2).await;
         if report.cut > 0 {
             tracing::warn!(connections = report.cut, "forcibly closed connections at shutdown");
+        }
+        if let Some(monitor) = self.hang_monitor {
+            monitor.stop();
         }
 
         self.parts.schemas.stop();

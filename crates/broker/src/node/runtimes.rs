@@ -4,6 +4,7 @@
 //! ISR changes. The caller's runtime serves the clients; [`disk_calls`] keeps a slow disk from blocking it.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use ottla_net::LimitsHandle;
 use ottla_partitions::{HANG_CHECK_INTERVAL, HangMonitor, ReplicaManager};
@@ -40,26 +41,48 @@ impl ControlPlane {
         &self,
         replicas: Arc<ReplicaManager>,
         connections: LimitsHandle,
-    ) -> JoinHandle<()> {
+    ) -> HangMonitorTask {
         let workers = Handle::current();
         let directories = replicas.directories.clone();
         disk_calls::install_hook(directories.paths().count());
         let mut monitor = HangMonitor::new(replicas);
-        self.handle.spawn(essential::task("hang monitor", async move {
+
+        let is_shutting_down = Arc::new(AtomicBool::new(false));
+        let flag = is_shutting_down.clone();
+        let task = self.handle.spawn(essential::task("hang monitor", async move {
             loop {
                 tokio::time::sleep(HANG_CHECK_INTERVAL).await;
                 monitor.check();
                 disk_calls::set_all_directories_slow(directories.are_all_slow());
 
-                // Not earlier, because the retries would wait for the same disk.
-                if directories.hung_paths().next().is_some() {
+                // Otherwise the retries would wait for the same disk.
+                if directories.hung_paths().next().is_some() || flag.load(Ordering::Relaxed) {
                     connections.close_blocked_connections();
                 }
 
                 // If the worker that polled the sockets is blocked, an idle one takes over only once it is woken.
                 drop(workers.spawn(async {}));
             }
-        }))
+        }));
+
+        HangMonitorTask { task, is_shutting_down }
+    }
+}
+
+/// The running hang monitor.
+pub(super) struct HangMonitorTask {
+    task: JoinHandle<()>,
+    is_shutting_down: Arc<AtomicBool>,
+}
+
+impl HangMonitorTask {
+    /// From now on, blocked connections are closed before their directory is hung, because they can retry elsewhere.
+    pub(super) fn begin_shutdown(&self) {
+        self.is_shutting_down.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn stop(self) {
+        self.task.abort();
     }
 }
 

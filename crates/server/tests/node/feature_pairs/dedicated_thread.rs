@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use ottla_sim_os::{Control, DiskState};
-use ottla_testkit::{Node, NodeKind, NodeOptions};
+use ottla_testkit::{Node, NodeKind, NodeOptions, wait_until};
 
 use super::load_faults::{Fault, inject};
-use super::{options, start_cluster, start_on_own_host, wait_for_state};
+use super::{TIMEOUT, options, start_cluster, start_on_own_host, wait_for_state};
 use crate::group_commit::RawProducer;
 use crate::support::create_assigned_topic;
 
@@ -29,8 +29,8 @@ fn logging_options() -> NodeOptions {
     NodeOptions { environment, ..options("log.segment.bytes=1048576") }
 }
 
-fn start_node(partitions: i32) -> Result<Node> {
-    let mut node = Node::prepare(logging_options())?;
+fn start_node(partitions: i32, options: NodeOptions) -> Result<Node> {
+    let mut node = Node::prepare(options)?;
     std::fs::create_dir_all(node.data_dir())?;
     Control::Mount(1, node.data_dir(), DISK_BYTES).apply()?;
 
@@ -105,7 +105,7 @@ fn ensure_partitions_have(node: &Node, partitions: i32, acknowledged: i64) -> Re
 
 /// Returns the producer's error.
 fn check_nothing_is_lost(fault: Fault, partitions: i32) -> Result<anyhow::Error> {
-    let mut node = start_node(partitions)?;
+    let mut node = start_node(partitions, logging_options())?;
     let (acknowledged, error) = interrupt_producer(&mut node, partitions, |node, has_ended| {
         inject(node, fault, has_ended)
     })?;
@@ -146,6 +146,36 @@ fn hung_sync_on_the_thread_closes_the_connection() -> Result<()> {
         }
     }
     bail!("the connection was never closed")
+}
+
+#[test]
+fn shutdown_closes_a_connection_whose_sync_is_blocked() -> Result<()> {
+    simulated!(only);
+
+    let options = logging_options()
+        .with_property("controlled.shutdown.enable", "false")
+        .with_property("ottla.log.dir.hang.timeout.ms", "3600000");
+
+    // The flusher still syncs an occasional window.
+    for _ in 0..3 {
+        let mut node = start_node(1, options.clone())?;
+        interrupt_producer(&mut node, 1, |node, has_ended| {
+            Control::SetDisk(node.data_dir(), DiskState::HungSyncs).apply()?;
+            let probe = node.ottla("--timeout 1 produce t", "x");
+            ensure!(probe.is_err(), "the disk does not block");
+
+            node.process()?.terminate()?;
+            wait_until("the end of the load", TIMEOUT, || has_ended.load(Ordering::Relaxed))
+        })?;
+
+        Control::SetDisk(node.data_dir(), DiskState::Healthy).apply()?;
+        let process = node.process()?;
+        process.wait(TIMEOUT)?;
+        if process.output().contains("connection closed: its request is blocked") {
+            return Ok(());
+        }
+    }
+    bail!("the hang monitor never closed the connection")
 }
 
 #[test]
