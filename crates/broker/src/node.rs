@@ -479,8 +479,9 @@ impl Node {
         }
     }
 
-    /// Shuts down: performs a controlled shutdown, completes in-flight requests, syncs and closes the logs, and writes
-    /// the clean-shutdown markers. Returns false if one of these writes failed; the log has the cause.
+    /// Shuts down: performs a controlled shutdown, completes in-flight requests that are not blocked on a disk, syncs
+    /// and closes the logs, and writes the clean-shutdown markers. Returns false if one of these writes failed; the log
+    /// has the cause.
     pub fn shutdown(self, timeout: Duration) -> BoxFuture<'static, bool> {
         Box::pin(self.stop_components(timeout))
     }

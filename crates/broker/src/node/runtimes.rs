@@ -76,7 +76,8 @@ pub(super) struct HangMonitorTask {
 }
 
 impl HangMonitorTask {
-    /// From now on, blocked connections are closed before their directory is hung, because they can retry elsewhere.
+    /// From now on, blocked connections are closed before their directory is hung, because their partitions usually
+    /// have new leaders. A request on a disk that is only slow then loses its response.
     pub(super) fn begin_shutdown(&self) {
         self.is_shutting_down.store(true, Ordering::Relaxed);
     }
