@@ -20,6 +20,9 @@ const RESPONSE_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// A group that arrives within this part of the response time is a burst, in percent.
 const BURST_PERCENT: u32 = 150;
+/// A burst also takes at most this long, plus a quarter of the response time. Slower responses do not slow a client
+/// that has its requests ready, but they let one at a fixed rate fill most of its window.
+const BURST_BASE: Duration = Duration::from_micros(750);
 
 /// A burst adds one credit, up to this limit.
 const CREDIT_MAX: u8 = 16;
@@ -138,7 +141,7 @@ impl Coalescer {
         }
 
         // A producer with a backlog sends its window in a burst. One without fills it too, but only at its own rate.
-        let is_burst = self.response_time.is_none_or(|time| wait <= time * BURST_PERCENT / 100);
+        let is_burst = self.response_time.is_none_or(|time| wait <= burst_duration_max(time));
         if is_burst {
             self.credit = (self.credit + 1).min(CREDIT_MAX);
         } else {
@@ -191,6 +194,10 @@ impl Coalescer {
     pub(crate) fn response_wait(&self) -> Duration {
         (self.response_time.unwrap_or_default() * 2).clamp(REQUEST_WAIT_MIN, RESPONSE_WAIT_MAX)
     }
+}
+
+fn burst_duration_max(response_time: Duration) -> Duration {
+    (response_time * BURST_PERCENT / 100).min(BURST_BASE + response_time / 4)
 }
 
 #[cfg(test)]
@@ -326,7 +333,7 @@ mod tests {
     fn producer_at_a_fixed_rate_ends_it_soon_after_its_backlog() {
         let mut coalescer = active();
         for _ in 0..100 {
-            coalescer.on_group_complete(REQUEST_WAIT_MIN);
+            coalescer.on_group_complete(Duration::ZERO);
         }
 
         let mut delayed_groups = 0;
@@ -336,6 +343,31 @@ mod tests {
             delayed_groups += 1;
         }
         assert_eq!(delayed_groups, 8);
+    }
+
+    /// The groups that are held after a stall, if each then takes `wait` to arrive.
+    fn held_groups(response_time: Duration, wait: Duration) -> u16 {
+        let mut coalescer = after_long_backlog();
+        fill_window(&mut coalescer, response_time);
+
+        let mut groups = 0;
+        while coalescer.is_active() {
+            coalescer.on_group_complete(wait);
+            fill_window(&mut coalescer, response_time);
+            groups += 1;
+        }
+        groups
+    }
+
+    #[test]
+    fn slow_responses_do_not_make_a_fixed_rate_look_like_a_backlog() {
+        let backlog_wait = Duration::from_micros(700);
+
+        for response_time in [1_500, 2_000, 3_000].map(Duration::from_micros) {
+            // This producer needs two response times to fill its window.
+            assert_eq!(held_groups(response_time, response_time), 1, "{response_time:?}");
+            assert_eq!(held_groups(response_time, backlog_wait), ACTIVATION_GROUPS_MAX);
+        }
     }
 
     #[test]
