@@ -141,8 +141,7 @@ impl Coalescer {
         }
 
         // A producer with a backlog sends its window in a burst. One without fills it too, but only at its own rate.
-        let is_burst = self.response_time.is_none_or(|time| wait <= burst_duration_max(time));
-        if is_burst {
+        if self.is_burst(wait) {
             self.credit = (self.credit + 1).min(CREDIT_MAX);
         } else {
             self.credit = self.credit.saturating_sub(TIMEOUT_PENALTY);
@@ -161,6 +160,17 @@ impl Coalescer {
 
         // This group fills the window too.
         self.windows_to_ignore += u8::from(!self.is_active());
+    }
+
+    fn is_burst(&self, wait: Duration) -> bool {
+        let Some(response_time) = self.response_time else { return true };
+        if wait > response_time * BURST_PERCENT / 100 {
+            return false;
+        }
+
+        // The first group waits for earlier responses to reach the client, so its time includes a round trip.
+        let is_first = self.remaining_groups == self.activation_groups;
+        is_first || wait <= BURST_BASE + response_time / 4
     }
 
     /// Call it when a group is released incomplete, because its wait has expired.
@@ -194,10 +204,6 @@ impl Coalescer {
     pub(crate) fn response_wait(&self) -> Duration {
         (self.response_time.unwrap_or_default() * 2).clamp(REQUEST_WAIT_MIN, RESPONSE_WAIT_MAX)
     }
-}
-
-fn burst_duration_max(response_time: Duration) -> Duration {
-    (response_time * BURST_PERCENT / 100).min(BURST_BASE + response_time / 4)
 }
 
 #[cfg(test)]
@@ -345,14 +351,14 @@ mod tests {
         assert_eq!(delayed_groups, 8);
     }
 
-    /// The groups that are held after a stall, if each then takes `wait` to arrive.
-    fn held_groups(response_time: Duration, wait: Duration) -> u16 {
+    /// The groups that are held after a stall, if the first takes `first_wait` to arrive, and the others `wait`.
+    fn held_groups(response_time: Duration, first_wait: Duration, wait: Duration) -> u16 {
         let mut coalescer = after_long_backlog();
         fill_window(&mut coalescer, response_time);
 
         let mut groups = 0;
         while coalescer.is_active() {
-            coalescer.on_group_complete(wait);
+            coalescer.on_group_complete(if groups == 0 { first_wait } else { wait });
             fill_window(&mut coalescer, response_time);
             groups += 1;
         }
@@ -361,12 +367,20 @@ mod tests {
 
     #[test]
     fn slow_responses_do_not_make_a_fixed_rate_look_like_a_backlog() {
-        let backlog_wait = Duration::from_micros(700);
-
         for response_time in [1_500, 2_000, 3_000].map(Duration::from_micros) {
-            // This producer needs two response times to fill its window.
-            assert_eq!(held_groups(response_time, response_time), 1, "{response_time:?}");
-            assert_eq!(held_groups(response_time, backlog_wait), ACTIVATION_GROUPS_MAX);
+            // Half of this producer's window is ready when the responses arrive, and the rest takes as long again.
+            let wait = response_time;
+            assert_eq!(held_groups(response_time, wait, wait), 2, "{response_time:?}");
+        }
+    }
+
+    #[test]
+    fn backlog_is_held_despite_a_round_trip_or_large_requests() {
+        for micros in [[1_500, 700, 700], [3_000, 1_800, 300], [40_000, 9_000, 9_000]] {
+            let [response_time, first_wait, wait] = micros.map(Duration::from_micros);
+            let groups = held_groups(response_time, first_wait, wait);
+
+            assert_eq!(groups, ACTIVATION_GROUPS_MAX, "{micros:?}");
         }
     }
 
