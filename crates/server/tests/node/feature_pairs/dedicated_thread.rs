@@ -159,7 +159,7 @@ fn shutdown_closes_a_connection_whose_sync_is_blocked() -> Result<()> {
     // The flusher still syncs an occasional window.
     for _ in 0..3 {
         let mut node = start_node(1, options.clone())?;
-        interrupt_producer(&mut node, 1, |node, has_ended| {
+        let (acknowledged, _) = interrupt_producer(&mut node, 1, |node, has_ended| {
             Control::SetDisk(node.data_dir(), DiskState::HungSyncs).apply()?;
             let probe = node.ottla("--timeout 1 produce t", "x");
             ensure!(probe.is_err(), "the disk does not block");
@@ -170,8 +170,14 @@ fn shutdown_closes_a_connection_whose_sync_is_blocked() -> Result<()> {
 
         Control::SetDisk(node.data_dir(), DiskState::Healthy).apply()?;
         let process = node.process()?;
-        process.wait(TIMEOUT)?;
-        if process.output().contains("connection closed: its request is blocked") {
+        ensure!(process.wait(TIMEOUT)?.success(), "{}", process.output_tail());
+        let was_closed = process.output().contains("connection closed: its request is blocked");
+
+        // The process has exited, so this only releases its handle.
+        node.kill9()?;
+        start_on_own_host(&mut node)?;
+        ensure_partitions_have(&node, 1, acknowledged)?;
+        if was_closed {
             return Ok(());
         }
     }
