@@ -13,6 +13,7 @@ pub mod blocking;
 pub mod essential;
 pub mod threads;
 
+mod aligned_buffer;
 mod child;
 mod confine;
 mod cpu_times;
@@ -36,6 +37,7 @@ mod socket;
 mod socket_watch;
 mod space;
 
+pub use aligned_buffer::AlignedBuffer;
 pub use child::{ProcessSignal, kill_on_parent_exit, send_signal};
 pub use confine::{confine_process, own_executable};
 pub use cpu_times::{CpuTimes, cpu_times};

@@ -7,6 +7,7 @@
 use bytes::Bytes;
 use ottla_codec::{DecodeError, DecodeErrorKind, Reader};
 use ottla_record::crc32c;
+use ottla_sys::AlignedBuffer;
 use ottla_types::{Offset, TopicId, Uuid};
 
 use super::Incarnation;
@@ -25,6 +26,7 @@ const CRC_FROM: usize = 12;
 /// Alignment for direct I/O: a multiple of the disk block size and the memory page size.
 pub(super) const ALIGNMENT: u64 = ALIGNMENT_USIZE as u64;
 const ALIGNMENT_USIZE: usize = 4096;
+const _: () = assert!(AlignedBuffer::ALIGNMENT.is_multiple_of(ALIGNMENT_USIZE));
 /// Maximum total size of a frame's entries. Appends that exceed it bypass the journal: their segments are synced
 /// instead.
 pub(super) const ENTRIES_MAX: usize = 16 << 20;
@@ -175,9 +177,7 @@ fn parse_synced_len(reader: &mut Reader, position: u64) -> Result<u32, DecodeErr
 #[derive(Debug, Default)]
 pub(super) struct FrameBuilder {
     /// Bytes after `len` are left over from earlier frames, because clearing them would take as long as filling them.
-    bytes: Vec<u8>,
-    /// The index in `bytes` where the frame starts, chosen so that its address is aligned for direct I/O.
-    start: usize,
+    bytes: AlignedBuffer,
     len: usize,
     has_tails: bool,
 }
@@ -185,8 +185,7 @@ pub(super) struct FrameBuilder {
 impl FrameBuilder {
     pub(super) fn start_frame(&mut self) {
         if self.bytes.len() > RETAINED_BUFFER_MAX {
-            self.bytes = Vec::new();
-            self.start = 0;
+            self.bytes = AlignedBuffer::default();
         }
         self.len = 0;
         self.has_tails = false;
@@ -197,15 +196,18 @@ impl FrameBuilder {
     fn reserve(&mut self, len: usize) -> &mut [u8] {
         let from = self.len;
         let to = self.len + len;
-        if self.bytes.len() < self.start + to {
-            let mut bytes = vec![0; to.next_power_of_two() + ALIGNMENT_USIZE];
-            let start = bytes.as_ptr().align_offset(ALIGNMENT_USIZE);
-            bytes[start..start + from].copy_from_slice(&self.bytes[self.start..self.start + from]);
-            self.bytes = bytes;
-            self.start = start;
+        if self.bytes.len() < to {
+            self.grow(to);
         }
         self.len = to;
-        &mut self.bytes[self.start + from..self.start + to]
+        &mut self.bytes[from..to]
+    }
+
+    #[cold]
+    fn grow(&mut self, len: usize) {
+        let mut bytes = AlignedBuffer::new(len.next_power_of_two());
+        bytes[..self.len].copy_from_slice(&self.bytes[..self.len]);
+        self.bytes = bytes;
     }
 
     fn put(&mut self, bytes: &[u8]) {
@@ -273,16 +275,45 @@ impl FrameBuilder {
         self.put(&file.to_be_bytes());
         self.put(&frame.to_be_bytes());
         self.len = end;
-        let crc = crc32c(&self.bytes[self.start + CRC_FROM..self.start + end]);
-        self.bytes[self.start + CRC_AT..self.start + CRC_FROM].copy_from_slice(&crc.to_be_bytes());
+        let crc = crc32c(&self.bytes[CRC_FROM..end]);
+        self.bytes[CRC_AT..CRC_FROM].copy_from_slice(&crc.to_be_bytes());
         self.reserve(end.next_multiple_of(ALIGNMENT_USIZE) - end).fill(0);
-        &self.bytes[self.start..self.start + self.len]
+        &self.bytes[..self.len]
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn frame_keeps_its_entries_while_its_buffer_grows() {
+        let incarnation = Incarnation::new("t-0".to_owned(), Offset(5), 12);
+        let lens = [100, 20_000, 20_000, 3 << 20, 100];
+        let mut builder = FrameBuilder::default();
+        builder.start_frame();
+
+        for (value, len) in (1..).zip(lens) {
+            let extent = Extent { position: 0, len, synced_len: 0 };
+            let fill = |bytes: &mut [u8]| -> Result<(), ()> {
+                bytes.fill(value);
+                Ok(())
+            };
+            builder.add_entry(&incarnation, TopicId(Uuid::ONE), extent, fill).unwrap();
+        }
+
+        let frame = builder.finish(Uuid::ONE, 1, 0);
+        let header = Header::parse(frame.first_chunk().unwrap()).unwrap();
+        assert_eq!(frame.as_ptr().addr() % ALIGNMENT_USIZE, 0);
+        assert!(header.checksum_matches(frame));
+
+        let payload = Bytes::copy_from_slice(&frame[HEADER_LEN..HEADER_LEN + header.len]);
+        let entries = parse_entries(payload).unwrap();
+        assert_eq!(entries.len(), lens.len());
+        for ((value, len), entry) in (1..).zip(lens).zip(entries) {
+            assert!(matches!(entry, Entry::Bytes(it) if it.bytes == vec![value; len]), "{value}");
+        }
+    }
 
     #[test]
     fn frames_round_trip() {
