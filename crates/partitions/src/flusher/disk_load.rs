@@ -81,31 +81,34 @@ impl DiskLoad {
 mod tests {
     use super::*;
 
-    /// Starts `parallel` syncs at each interval. Times are in milliseconds.
-    fn measure(interval: u64, duration: u64, parallel: u64, bytes: u64) -> LoadSample {
+    /// Starts `parallel` syncs at each interval, and returns the first three samples. Times are in milliseconds.
+    fn measure(interval: u64, duration: u64, parallel: u64, bytes: u64) -> [LoadSample; 3] {
         let origin = Instant::now();
         let mut load = DiskLoad::default();
 
-        let sample = (0..10_000).find_map(|index| {
+        let mut samples = (0..10_000).filter_map(|index| {
             let start = origin + Duration::from_millis(index / parallel * interval);
             let end = start + Duration::from_millis(duration);
             load.record(CompletedSync { start, end, bytes, partitions: 1 })
         });
-        sample.unwrap()
+        std::array::from_fn(|_| samples.next().unwrap())
     }
 
     #[test]
     fn only_continuous_slow_and_small_syncs_saturate_a_disk() {
-        assert!(measure(10, 9, 8, 50_000).is_saturated);
+        let states = |samples: [LoadSample; 3]| samples.map(|sample| sample.is_saturated);
 
-        assert!(!measure(10, 4, 8, 50_000).is_saturated, "parallel syncs count once");
-        assert!(!measure(1, 1, 1, 50_000).is_saturated, "the disk is fast");
-        assert!(!measure(10, 9, 8, 1 << 20).is_saturated, "the syncs are large");
+        assert_eq!(states(measure(10, 9, 8, 50_000)), [false, false, true]);
+        assert_eq!(states(measure(11, 10, 8, 50_000)), [true; 3]);
+
+        assert_eq!(states(measure(10, 4, 8, 50_000)), [false; 3], "parallel syncs count once");
+        assert_eq!(states(measure(1, 1, 1, 50_000)), [false; 3], "the disk is fast");
+        assert_eq!(states(measure(10, 9, 8, 1 << 20)), [false; 3], "the syncs are large");
     }
 
     #[test]
     fn sample_has_the_bytes_of_its_time() {
-        let sample = measure(10, 10, 1, 1000);
+        let [sample, ..] = measure(10, 10, 1, 1000);
         assert_eq!((sample.elapsed, sample.bytes), (WINDOW, 50_000));
     }
 }

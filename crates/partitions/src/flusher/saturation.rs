@@ -11,8 +11,13 @@ use std::time::Duration;
 /// Saturation begins at these values. Group commit keeps a fast disk busy too, with short syncs.
 const BUSY_PERCENT_TO_BEGIN: u128 = 70;
 const SYNC_TIME_TO_BEGIN: Duration = Duration::from_millis(3);
+/// This many measurements must reach both thresholds, because recycling a journal file can exceed them for two.
+const MEASUREMENTS_TO_BEGIN: u8 = 3;
+/// A measurement below these restarts that count. The margin is for a volume whose load varies around the thresholds.
+const BUSY_PERCENT_TO_KEEP_COUNT: u128 = 60;
+const SYNC_TIME_TO_KEEP_COUNT: Duration = Duration::from_micros(2500);
 
-/// With syncs this slow, it begins on a less busy disk, and waits for the other replicas.
+/// With syncs this slow, it begins at once and on a less busy disk, and waits for the other replicas.
 const BUSY_PERCENT_IF_SLOW: u128 = 50;
 const SLOW_SYNC_TIME: Duration = Duration::from_millis(10);
 
@@ -52,10 +57,12 @@ impl Measurement {
 }
 
 /// The state of one log directory.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub(super) enum Saturation {
-    #[default]
-    Unsaturated,
+    Unsaturated {
+        /// Counts towards [`MEASUREMENTS_TO_BEGIN`].
+        busy_measurements: u8,
+    },
     Saturated {
         initial: Measurement,
         /// The measurements since the disk was last busy with slow syncs.
@@ -66,23 +73,24 @@ pub(super) enum Saturation {
     },
 }
 
+impl Default for Saturation {
+    fn default() -> Self {
+        Self::Unsaturated { busy_measurements: 0 }
+    }
+}
+
 impl Saturation {
     /// Returns whether the disk counts as saturated until the next measurement.
     pub(super) fn update(&mut self, load: Measurement) -> bool {
         let has_small_appends = load.mean_append_bytes < EFFICIENT_APPEND_BYTES;
 
         match *self {
-            Self::Paused { remaining: 0 } => *self = Self::Unsaturated,
+            Self::Paused { remaining: 0 } => *self = Self::default(),
             Self::Paused { remaining } => *self = Self::Paused { remaining: remaining - 1 },
-            Self::Unsaturated => {
-                let is_limited = load.reaches(BUSY_PERCENT_TO_BEGIN, SYNC_TIME_TO_BEGIN)
-                    || load.reaches(BUSY_PERCENT_IF_SLOW, SLOW_SYNC_TIME);
-
-                if has_small_appends && is_limited {
-                    *self = Self::Saturated { initial: load, relaxed: 0 };
-                }
+            _ if !has_small_appends => *self = Self::default(),
+            Self::Unsaturated { busy_measurements } => {
+                *self = Self::detect(busy_measurements, load)
             }
-            Self::Saturated { .. } if !has_small_appends => *self = Self::Unsaturated,
             Self::Saturated { initial, .. }
                 if load.reaches(BUSY_PERCENT_TO_LAST, SYNC_TIME_TO_LAST) =>
             {
@@ -92,6 +100,22 @@ impl Saturation {
         }
 
         matches!(self, Self::Saturated { .. })
+    }
+
+    /// The next state of an unsaturated disk.
+    fn detect(mut busy_measurements: u8, load: Measurement) -> Self {
+        if load.reaches(BUSY_PERCENT_TO_BEGIN, SYNC_TIME_TO_BEGIN) {
+            busy_measurements += 1;
+        } else if !load.reaches(BUSY_PERCENT_TO_KEEP_COUNT, SYNC_TIME_TO_KEEP_COUNT) {
+            busy_measurements = 0;
+        }
+
+        let is_slow = load.reaches(BUSY_PERCENT_IF_SLOW, SLOW_SYNC_TIME);
+        if is_slow || busy_measurements == MEASUREMENTS_TO_BEGIN {
+            Self::Saturated { initial: load, relaxed: 0 }
+        } else {
+            Self::Unsaturated { busy_measurements }
+        }
     }
 
     /// The next state of a saturated disk that does not limit the producers now.
@@ -114,7 +138,7 @@ impl Saturation {
         } else if is_busy && !has_gained {
             Self::Paused { remaining: PAUSE }
         } else {
-            Self::Unsaturated
+            Self::default()
         }
     }
 }
@@ -144,8 +168,39 @@ mod tests {
 
     #[test]
     fn saturation_lasts_while_syncs_are_slow_or_throughput_has_risen() {
-        assert_eq!(count_saturated(load(60, 2, 100)), 1000);
-        assert_eq!(count_saturated(load(90, 1, 170)), 984);
+        assert_eq!(count_saturated(load(60, 2, 100)), 998);
+        assert_eq!(count_saturated(load(90, 1, 170)), 953);
+    }
+
+    #[test]
+    fn recycling_of_journal_files_does_not_saturate_a_disk() {
+        let mut state = Saturation::default();
+
+        // From a disk that was faster with the journal than with prefix syncs.
+        for busy_percent in [36, 58, 87, 67, 41, 79, 36, 69, 83, 50, 70, 73, 67, 52, 75] {
+            assert!(!state.update(load(busy_percent, 5, 100)), "{state:?}");
+        }
+    }
+
+    #[test]
+    fn load_that_varies_around_the_threshold_saturates_a_disk() {
+        let mut state = Saturation::default();
+
+        let is_saturated = [78, 74, 68, 80].map(|percent| state.update(load(percent, 5, 100)));
+        assert_eq!(is_saturated, [false, false, false, true]);
+    }
+
+    #[test]
+    fn fast_syncs_or_large_appends_restart_the_count() {
+        let busy = load(90, 5, 100);
+        let large = Measurement { mean_append_bytes: EFFICIENT_APPEND_BYTES, ..busy };
+
+        for interruption in [load(90, 1, 100), large] {
+            let mut state = Saturation::default();
+
+            let loads = [busy, busy, interruption, busy, busy, busy];
+            assert_eq!(loads.into_iter().position(|load| state.update(load)), Some(5));
+        }
     }
 
     /// Counts the saturated measurements after a single slow one.
@@ -189,6 +244,6 @@ mod tests {
 
     #[test]
     fn drop_in_load_causes_no_pause() {
-        assert_eq!(count_saturated(load(10, 1, 10)), 500);
+        assert_eq!(count_saturated(load(10, 1, 10)), 250);
     }
 }
