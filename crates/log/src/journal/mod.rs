@@ -117,9 +117,18 @@ impl<F: StorageFile> JournalAppend<F> {
 
     /// Lets the disk write the parts of the segment that this append has completed.
     pub fn start_writeback(&self) {
+        self.write_behind(false);
+    }
+
+    /// Like [`Self::start_writeback`], in smaller parts, for an append that was the only one in its commit.
+    pub fn start_writeback_as_only_append(&self) {
+        self.write_behind(true);
+    }
+
+    fn write_behind(&self, is_alone: bool) {
         let append = self.position..self.position + self.len as u64;
         if self.synced_len == 0
-            && let Some(range) = writeback::range_after(append, self.incarnation.number)
+            && let Some(range) = writeback::range_after(append, self.incarnation.number, is_alone)
         {
             self.file.start_writeback(range);
         }

@@ -314,7 +314,10 @@ impl<S: Storage> FlushWorker<S> {
                     }
                 }
 
-                self.inner.track(|| appends().for_each(JournalAppend::start_writeback));
+                self.inner.track(|| match entries.as_slice() {
+                    [(_, append)] => append.start_writeback_as_only_append(),
+                    _ => appends().for_each(JournalAppend::start_writeback),
+                });
                 entries.clear();
             }
             Ok(Commit::Full) => {
