@@ -52,13 +52,12 @@ impl RequestTimer {
         }
     }
 
-    /// Counts only this much of the time so far as the request's own. The rest was spent on others, and is queue time.
-    pub(crate) fn limit_local_time_to(&mut self, share: Duration) {
+    /// Counts only `share` of the time until `now` as the request's own. The rest was spent on others, and is queue time.
+    pub(crate) fn limit_local_time_to(&mut self, share: Duration, now: MonoTime) {
         let share_nanos = u64::try_from(share.as_nanos()).unwrap_or(u64::MAX);
-        let now_nanos = self.parts.node.clock.now().as_nanos();
+        let own_start = MonoTime::from_nanos(now.as_nanos().saturating_sub(share_nanos));
 
-        self.started =
-            self.started.max(MonoTime::from_nanos(now_nanos.saturating_sub(share_nanos)));
+        self.started = self.started.max(own_start);
     }
 
     /// Ends the local processing time; the rest counts as remote time.

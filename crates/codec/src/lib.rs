@@ -11,6 +11,7 @@
 
 #![doc = include_str!("../README.md")]
 
+mod block;
 mod deprecated;
 mod error;
 mod message;

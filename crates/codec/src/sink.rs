@@ -1,8 +1,8 @@
 //! Encoding targets: a byte counter and a writer that builds a list of parts.
 
 use bytes::Bytes;
-use smallvec::SmallVec;
 
+use crate::block::Block;
 use crate::{EncodeError, InlineVec, Part, Parts, RecordData};
 
 // Payloads below this size are copied into the current block: a separate part costs more than the copy.
@@ -103,6 +103,11 @@ pub trait Sink {
 
     /// Appends `value` as an unsigned varint: seven bits per byte, least significant first.
     fn put_base128(&mut self, mut value: u64) {
+        // Most are a short length or an empty list of tagged fields.
+        if let Ok(byte @ ..0x80) = u8::try_from(value) {
+            return self.put(&[byte]);
+        }
+
         let mut groups = [0_u8; 10];
         let mut used = 0;
         for group in &mut groups {
@@ -239,18 +244,13 @@ impl Sink for Counter {
 /// Builds the parts of an encoded message.
 #[derive(Debug, Default)]
 pub struct Writer {
-    /// All copied bytes, concatenated. Up to `BLOCK_LEN` bytes are stored inline, without a heap allocation.
+    /// All copied bytes, concatenated.
     block: Block,
     /// The parts that were not copied, each with the position in `block` at which it is inserted.
     shared: InlineVec<(usize, Part)>,
     shared_len: usize,
     errors: ErrorTally,
 }
-
-type Block = SmallVec<[u8; BLOCK_LEN]>;
-
-// Inline capacity of a `Block`, in bytes. Enough for most messages, excluding their record data.
-const BLOCK_LEN: usize = 256;
 
 /// Counts the occurrences of each error code in a response; 0 is success.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -291,7 +291,7 @@ impl Writer {
 
     /// The parts, in order; none is empty.
     pub fn into_parts(self) -> Parts {
-        let mut block = freeze(self.block);
+        let mut block = self.block.freeze();
         let mut parts =
             Parts::with_capacity(self.shared.len() * 2 + usize::from(!block.is_empty()));
 
@@ -316,7 +316,7 @@ impl Writer {
     /// Panics if a file range was written, since this crate cannot read files.
     pub fn into_bytes(self) -> Bytes {
         if self.shared.is_empty() {
-            return freeze(self.block);
+            return self.block.freeze();
         }
         let mut buffer = Vec::with_capacity(self.len());
         for part in &self.into_parts() {
@@ -334,14 +334,10 @@ impl Writer {
     }
 }
 
-/// Converts a block to `Bytes`, reusing its heap buffer if it has one.
-fn freeze(block: Block) -> Bytes {
-    if block.spilled() { block.into_vec().into() } else { Bytes::from_owner(block) }
-}
-
 impl Sink for Writer {
+    #[inline]
     fn put(&mut self, bytes: &[u8]) {
-        self.block.extend_from_slice(bytes);
+        self.block.put(bytes);
     }
 
     fn put_error_code(&mut self, code: i16) {

@@ -44,12 +44,12 @@ impl<S: Storage> HostedTopic<S> {
 #[derive(Debug)]
 pub struct Partitions<S: Storage = FsStorage> {
     by_name: DashMap<TopicName, Arc<HostedTopic<S>>>,
-    names: DashMap<TopicId, TopicName>,
+    by_id: DashMap<TopicId, Arc<HostedTopic<S>>>,
 }
 
 impl<S: Storage> Default for Partitions<S> {
     fn default() -> Self {
-        Self { by_name: DashMap::new(), names: DashMap::new() }
+        Self { by_name: DashMap::new(), by_id: DashMap::new() }
     }
 }
 
@@ -58,10 +58,7 @@ impl<S: Storage> Partitions<S> {
     pub fn find(&self, id: Option<TopicId>, name: &str) -> Option<Arc<HostedTopic<S>>> {
         match id {
             None => self.by_name.get(name).map(|topic| topic.clone()),
-            Some(id) => {
-                let name = self.names.get(&id)?.clone();
-                self.by_name.get(&name).map(|topic| topic.clone()).filter(|topic| topic.id == id)
-            }
+            Some(id) => self.by_id.get(&id).map(|topic| topic.clone()),
         }
     }
 
@@ -86,7 +83,7 @@ impl<S: Storage> Partitions<S> {
             .clone();
         assert_eq!(hosted.id, id, "two topics are named {topic}");
         let is_new = hosted.partitions.write().insert(index, partition).is_none();
-        self.names.insert(id, topic);
+        self.by_id.insert(id, hosted);
         is_new
     }
 
@@ -96,7 +93,7 @@ impl<S: Storage> Partitions<S> {
         let removed = hosted.partitions.write().remove(&partition.partition);
         if hosted.partitions.read().is_empty() {
             self.by_name.remove_if(&partition.topic, |_, topic| topic.partitions.read().is_empty());
-            self.names.remove(&hosted.id);
+            self.by_id.remove_if(&hosted.id, |_, topic| topic.partitions.read().is_empty());
         }
         removed
     }

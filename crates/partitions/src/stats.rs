@@ -39,14 +39,32 @@ impl BrokerTopicStats {
         self.registry.remove_by_label("topic", topic);
     }
 
-    /// Counts a batch that was appended.
-    pub fn record_produce(&self, topic: &TopicName, appended: &AppendResult, bytes: usize) {
+    /// Counts appended batches, each with its size in the request.
+    pub fn record_produce<'a>(
+        &self,
+        topic: &TopicName,
+        batches: impl Iterator<Item = (&'a AppendResult, usize)>,
+    ) {
+        let mut count = 0;
+        let mut records = 0;
+        let mut bytes = 0;
+        for (appended, size) in batches {
+            count += 1;
+            if !appended.duplicate {
+                records += appended.last_offset.next().since(appended.base_offset);
+                bytes += size as u64;
+            }
+        }
+
+        // A topic's series appear with their first event.
+        if count == 0 {
+            return;
+        }
         let topic = self.get_or_create_topic_metrics(topic);
-        topic.mark(TopicEvent::Produce, 1);
-        if !appended.duplicate {
-            let records = appended.last_offset.next().since(appended.base_offset);
+        topic.mark(TopicEvent::Produce, count);
+        if bytes > 0 {
             topic.mark(TopicEvent::MessagesIn, records);
-            topic.mark(TopicEvent::BytesIn, u64::try_from(bytes).unwrap_or_default());
+            topic.mark(TopicEvent::BytesIn, bytes);
         }
     }
 

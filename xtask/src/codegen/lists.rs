@@ -53,7 +53,11 @@ pub(crate) fn emit_api_keys(messages: &[Message]) -> (&'static str, String) {
             listener("controller"),
         );
     }
-    text.push_str("];\n");
+    text.push_str("];\n\n/// The API's index in [`FACTS`].\nconst fn row_of(api: ApiKey) -> usize {\nmatch api {\n");
+    for (row, message) in requests.iter().enumerate() {
+        let _ = writeln!(text, "ApiKey::{} => {row},", name(message));
+    }
+    text.push_str("}\n}\n");
     text.push_str(API_KEY_CODE);
     text.push_str("\n/// Calls a macro with every request and response: `$m!(Fetch FetchRequest FetchResponse ...)`.\n#[macro_export]\nmacro_rules! for_each_api {\n    ($m:ident) => {\n        $m! {\n");
     for message in &requests {
@@ -94,9 +98,7 @@ impl ApiKey {
     }
 
     fn facts(self) -> &'static Facts {
-        // The table has a row for each variant, in order of the keys.
-        let row = FACTS.binary_search_by_key(&self.key(), |facts| facts.api.key());
-        match row.ok().and_then(|row| FACTS.get(row)) {
+        match FACTS.get(row_of(self)) {
             Some(facts) => facts,
             None => unreachable!("every API has its row"),
         }

@@ -342,7 +342,8 @@ impl ProduceState {
                     let local =
                         found.as_ref().and_then(|topic| topic.partition_from_wire(data.index));
                     let name = local.as_ref().map(|partition| partition.topic());
-                    self.reject_partition(replicas, name, &mut entry, rejection, size);
+                    self.failed =
+                        Some(reject_partition(replicas, name, &mut entry, rejection, size));
                 }
             }
             entries.push(entry);
@@ -353,19 +354,6 @@ impl ProduceState {
             topic_id: topic.topic_id,
             partition_responses: entries,
         });
-    }
-
-    fn reject_partition(
-        &mut self,
-        replicas: &ReplicaManager,
-        topic: Option<&TopicName>,
-        entry: &mut PartitionProduceResponse,
-        rejection: Rejection,
-        size: usize,
-    ) {
-        replicas.stats.record_failed_produce(topic, &rejection, size);
-        self.failed = Some(rejection.code);
-        set_error(entry, rejection);
     }
 
     fn reject_append(&mut self, parts: &NodeParts, append: &PendingAppend, rejection: Rejection) {
@@ -388,13 +376,11 @@ impl ProduceState {
         size: usize,
         outcome: Result<AppendResult, Rejection>,
     ) {
-        // The entry is taken out and put back, because `reject_partition` borrows all of `self`.
-        let Some(slot) = result_at(&mut self.response, position) else { return };
-        let mut entry = std::mem::take(slot);
+        let Some(entry) = result_at(&mut self.response, position) else { return };
+
         match outcome {
             Ok(appended) => {
-                replicas.stats.record_produce(partition.topic(), &appended, size);
-                set_offsets(&mut entry, &appended);
+                set_offsets(entry, &appended);
 
                 // If the controller may have taken this broker for crashed before its session has expired, acks=1 waits
                 // for the commit too.
@@ -409,18 +395,9 @@ impl ProduceState {
                 }
             }
             Err(rejection) => {
-                self.reject_partition(
-                    replicas,
-                    Some(partition.topic()),
-                    &mut entry,
-                    rejection,
-                    size,
-                );
+                let topic = Some(partition.topic());
+                self.failed = Some(reject_partition(replicas, topic, entry, rejection, size));
             }
-        }
-
-        if let Some(slot) = result_at(&mut self.response, position) {
-            *slot = entry;
         }
     }
 
@@ -532,6 +509,12 @@ fn append_to_partition(
     let batches = run.iter().map(|append| append.batch.clone());
     let outcomes = partition.append_from_client(batches, sync_start, parts.node.clock.wall());
 
+    let appended = run
+        .iter()
+        .zip(&outcomes)
+        .filter_map(|(append, outcome)| Some((outcome.as_ref().ok()?, append.batch.records.len())));
+    parts.replicas.stats.record_produce(partition.topic(), appended);
+
     for (append, outcome) in run.iter().zip(outcomes) {
         if let Some(state) = states.get_mut(append.request) {
             let size = append.batch.records.len();
@@ -576,6 +559,20 @@ fn set_offsets(entry: &mut PartitionProduceResponse, appended: &AppendResult) {
     entry.base_offset = appended.base_offset.to_wire();
     entry.log_append_time_ms = appended.log_append_time.0;
     entry.log_start_offset = appended.log_start_offset.to_wire();
+}
+
+/// Counts the rejection, writes it into the response, and returns its error code.
+fn reject_partition(
+    replicas: &ReplicaManager,
+    topic: Option<&TopicName>,
+    entry: &mut PartitionProduceResponse,
+    rejection: Rejection,
+    size: usize,
+) -> ErrorCode {
+    let code = rejection.code;
+    replicas.stats.record_failed_produce(topic, &rejection, size);
+    set_error(entry, rejection);
+    code
 }
 
 fn set_error(entry: &mut PartitionProduceResponse, rejection: Rejection) {
