@@ -1,5 +1,6 @@
 //! Starts one contestant (Ottla, Kafka, the baseline or another broker), and runs `ottla load` against it.
 
+use std::fs::DirEntry;
 use std::io::{BufRead, BufReader};
 use std::net::TcpStream;
 use std::path::PathBuf;
@@ -193,9 +194,12 @@ impl Contestant {
         run_ottla_at(&self.bootstrap, &["produce", "bench"], "x\n").map(drop)
     }
 
-    /// Deletes the topic `bench`, and waits up to 5 s for CPU usage to drop, so as not to slow the next contestant.
+    /// Deletes the topic `bench`, and waits for its files to be removed and up to 5 s for CPU usage to drop, so as not to
+    /// slow the next contestant. All nodes must be running.
     pub(super) fn delete_topic(&self) -> Result<()> {
         run_ottla_at(&self.bootstrap, &["topic", "delete", "bench", "--yes"], "")?;
+        self.wait_until_topic_files_are_removed()?;
+
         for _ in 0..20 {
             let before = self.cpu_seconds()?;
             std::thread::sleep(Duration::from_millis(250));
@@ -204,6 +208,21 @@ impl Contestant {
             }
         }
         Ok(())
+    }
+
+    /// Also syncs the file system. Removing a gigabyte takes a broker seconds, with pauses that look like its end.
+    fn wait_until_topic_files_are_removed(&self) -> Result<()> {
+        let is_of_topic =
+            |entry: DirEntry| entry.file_name().to_string_lossy().starts_with("bench-");
+        let is_removed = |node: &Node| {
+            std::fs::read_dir(node.data_dir()).is_ok_and(|dir| !dir.flatten().any(is_of_topic))
+        };
+        wait_until("the topic's files to be removed", NODE_TIMEOUT, || {
+            self.nodes.iter().all(is_removed)
+        })?;
+
+        // The file system frees and discards the blocks at its next commit.
+        process::run(Command::new("sync").arg("--file-system").arg(self.dir.path()))
     }
 
     /// Evicts the contestant's files larger than 20 MiB from the page cache.
