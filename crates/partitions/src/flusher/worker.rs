@@ -307,7 +307,7 @@ impl<S: Storage> FlushWorker<S> {
                 let file_partitions = self.partitions_by_file.entry(file).or_default();
                 for ((partition, append), is_first_in_file) in entries.iter().zip(first) {
                     if is_first_in_file {
-                        file_partitions.push(Arc::downgrade(partition));
+                        push_and_prune(file_partitions, partition);
                     }
                     if !partition.complete_journal_append(append) {
                         self.syncers.queue_sync(partition.clone());
@@ -330,6 +330,19 @@ impl<S: Storage> FlushWorker<S> {
             }
         }
     }
+}
+
+/// Removes the dropped items before the list grows. A weak reference keeps a deleted partition's allocation, and a
+/// journal file can take days to fill.
+fn push_and_prune<T: ?Sized>(list: &mut Vec<Weak<T>>, item: &Arc<T>) {
+    if list.len() == list.capacity() {
+        list.retain(|weak| weak.strong_count() > 0);
+
+        // Keeps the amortized cost constant, even if only a few were removed.
+        list.reserve(list.len());
+    }
+
+    list.push(Arc::downgrade(item));
 }
 
 /// The most bytes to write to the journal if no other partition shares the commit.
@@ -443,6 +456,24 @@ mod tests {
             }
         }
         log
+    }
+
+    #[test]
+    fn list_of_a_journal_file_keeps_all_live_partitions_and_few_deleted_ones() {
+        let mut list = Vec::new();
+        let mut live = Vec::new();
+
+        for index in 0..10_000 {
+            let partition = Arc::new(index);
+            push_and_prune(&mut list, &partition);
+
+            if index % 100 == 0 {
+                live.push(partition);
+            }
+        }
+
+        assert_eq!(Vec::from_iter(list.iter().filter_map(Weak::upgrade)), live);
+        assert!(list.len() <= 4 * live.len(), "{}", list.len());
     }
 
     #[test]
