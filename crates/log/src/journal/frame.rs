@@ -316,6 +316,20 @@ mod tests {
     }
 
     #[test]
+    fn only_a_buffer_above_the_limit_is_dropped_between_frames() {
+        for (len, is_kept) in [(RETAINED_BUFFER_MAX, true), (RETAINED_BUFFER_MAX + 1, false)] {
+            let mut builder = FrameBuilder::default();
+            builder.reserve(len);
+
+            builder.start_frame();
+            assert_eq!(builder.bytes.len() >= len, is_kept, "{len}");
+
+            let frame = builder.finish(Uuid::ONE, 1, 0);
+            assert!(Header::parse(frame.first_chunk().unwrap()).unwrap().checksum_matches(frame));
+        }
+    }
+
+    #[test]
     fn frames_round_trip() {
         let mut builder = FrameBuilder::default();
         builder.start_frame();
