@@ -31,6 +31,7 @@ mod sync_rate;
 mod syncers;
 #[cfg(test)]
 mod tests;
+mod throughput_history;
 mod worker;
 
 pub(crate) use disk_load::CompletedSync;

@@ -8,6 +8,8 @@
 
 use std::time::Duration;
 
+use super::throughput_history::{GAIN_PERCENT, ThroughputHistory};
+
 /// Saturation begins at these values. Group commit keeps a fast disk busy too, with short syncs.
 const BUSY_PERCENT_TO_BEGIN: u128 = 70;
 const SYNC_TIME_TO_BEGIN: Duration = Duration::from_millis(3);
@@ -28,7 +30,6 @@ const SYNC_TIME_TO_LAST: Duration = Duration::from_millis(2);
 /// Below those, it lasts this many measurements if the throughput has risen. The limit is needed because a stall of a
 /// fast disk is followed by a rise too.
 const MEASUREMENTS_AFTER_GAIN: u8 = 60;
-const GAIN_PERCENT: u128 = 130;
 /// It waits this many for the other replicas, unless the load has dropped.
 const MEASUREMENTS_FOR_REPLICAS: u8 = 10;
 const DROP_PERCENT: u128 = 50;
@@ -38,6 +39,11 @@ const EFFICIENT_APPEND_BYTES: u64 = 256 << 10;
 
 /// The number of measurements to skip after a saturation that has gained nothing.
 const PAUSE: u8 = 60;
+
+/// After the [history](ThroughputHistory) has ended a saturation, the next one takes this many measurements to begin.
+const MEASUREMENTS_TO_BEGIN_IF_CAUTIOUS: u8 = 6;
+/// That holds for this many, about ten minutes of load.
+const CAUTIOUS_MEASUREMENTS: u16 = 1200;
 
 /// A disk's load over about half a second.
 #[derive(Clone, Copy, Debug)]
@@ -57,8 +63,33 @@ impl Measurement {
 }
 
 /// The state of one log directory.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Saturation {
+    phase: Phase,
+    history: ThroughputHistory,
+    /// What remains of [`CAUTIOUS_MEASUREMENTS`].
+    cautious_measurements: u16,
+}
+
+impl Saturation {
+    /// Returns whether the disk counts as saturated until the next measurement.
+    pub(super) fn update(&mut self, load: Measurement) -> bool {
+        let is_cautious = self.cautious_measurements > 0;
+        self.cautious_measurements = self.cautious_measurements.saturating_sub(1);
+
+        self.history.record(load.throughput, self.phase.is_saturated());
+        self.phase.update(load, is_cautious);
+
+        // A burst credit can make the history wrong. It must not end the saturation of such a volume again and again.
+        if !is_cautious && self.phase.is_saturated() && self.history.shows_no_gain() {
+            *self = Self { cautious_measurements: CAUTIOUS_MEASUREMENTS, ..Self::default() };
+        }
+        self.phase.is_saturated()
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Saturation {
+enum Phase {
     Unsaturated {
         /// Counts towards [`MEASUREMENTS_TO_BEGIN`].
         busy_measurements: u8,
@@ -73,15 +104,18 @@ pub(super) enum Saturation {
     },
 }
 
-impl Default for Saturation {
+impl Default for Phase {
     fn default() -> Self {
         Self::Unsaturated { busy_measurements: 0 }
     }
 }
 
-impl Saturation {
-    /// Returns whether the disk counts as saturated until the next measurement.
-    pub(super) fn update(&mut self, load: Measurement) -> bool {
+impl Phase {
+    fn is_saturated(self) -> bool {
+        matches!(self, Self::Saturated { .. })
+    }
+
+    fn update(&mut self, load: Measurement, is_cautious: bool) {
         let has_small_appends = load.mean_append_bytes < EFFICIENT_APPEND_BYTES;
 
         match *self {
@@ -89,7 +123,7 @@ impl Saturation {
             Self::Paused { remaining } => *self = Self::Paused { remaining: remaining - 1 },
             _ if !has_small_appends => *self = Self::default(),
             Self::Unsaturated { busy_measurements } => {
-                *self = Self::detect(busy_measurements, load)
+                *self = Self::detect(busy_measurements, load, is_cautious);
             }
             Self::Saturated { initial, .. }
                 if load.reaches(BUSY_PERCENT_TO_LAST, SYNC_TIME_TO_LAST) =>
@@ -98,20 +132,24 @@ impl Saturation {
             }
             Self::Saturated { initial, relaxed } => *self = Self::relax(initial, relaxed, load),
         }
-
-        matches!(self, Self::Saturated { .. })
     }
 
     /// The next state of an unsaturated disk.
-    fn detect(mut busy_measurements: u8, load: Measurement) -> Self {
-        if load.reaches(BUSY_PERCENT_TO_BEGIN, SYNC_TIME_TO_BEGIN) {
+    fn detect(mut busy_measurements: u8, load: Measurement, is_cautious: bool) -> Self {
+        let is_slow = load.reaches(BUSY_PERCENT_IF_SLOW, SLOW_SYNC_TIME);
+        if is_slow || load.reaches(BUSY_PERCENT_TO_BEGIN, SYNC_TIME_TO_BEGIN) {
             busy_measurements += 1;
         } else if !load.reaches(BUSY_PERCENT_TO_KEEP_COUNT, SYNC_TIME_TO_KEEP_COUNT) {
             busy_measurements = 0;
         }
 
-        let is_slow = load.reaches(BUSY_PERCENT_IF_SLOW, SLOW_SYNC_TIME);
-        if is_slow || busy_measurements == MEASUREMENTS_TO_BEGIN {
+        let begins = if is_cautious {
+            busy_measurements >= MEASUREMENTS_TO_BEGIN_IF_CAUTIOUS
+        } else {
+            is_slow || busy_measurements >= MEASUREMENTS_TO_BEGIN
+        };
+
+        if begins {
             Self::Saturated { initial: load, relaxed: 0 }
         } else {
             Self::Unsaturated { busy_measurements }
@@ -240,6 +278,81 @@ mod tests {
     #[test]
     fn disk_that_gains_nothing_is_rarely_tried() {
         assert_eq!(count_saturated(load(90, 1, 100)), 16);
+    }
+
+    /// Busy percent, sync time and throughput of a disk without a cap, with a stall at the end.
+    const UNTIL_STALL: [(u128, u64, u128); 8] = [
+        (20, 6, 45),
+        (25, 6, 74),
+        (48, 11, 75),
+        (51, 8, 73),
+        (36, 10, 73),
+        (65, 5, 60),
+        (55, 4, 87),
+        (61, 13, 77),
+    ];
+
+    fn state_after_stall() -> Saturation {
+        let mut state = Saturation::default();
+
+        let results = UNTIL_STALL
+            .map(|(busy, millis, throughput)| state.update(load(busy, millis, throughput)));
+        assert_eq!(results.into_iter().position(|is_saturated| is_saturated), Some(7));
+        state
+    }
+
+    #[test]
+    fn busy_disk_leaves_saturation_if_it_has_sustained_that_throughput_before() {
+        let mut state = state_after_stall();
+
+        let results = [49, 75, 89, 80, 75].map(|throughput| state.update(load(50, 2, throughput)));
+        assert_eq!(results, [true, true, true, false, false]);
+    }
+
+    #[test]
+    fn stalls_after_a_useless_saturation_are_ignored_for_ten_minutes() {
+        let mut state = state_after_stall();
+        assert!((0..10).any(|_| !state.update(load(50, 2, 75))));
+
+        let stall = [load(40, 5, 75), load(80, 5, 75), load(90, 15, 30), load(80, 5, 75)];
+        let first = stall.into_iter().cycle().take(2000).position(|load| state.update(load));
+        assert_eq!(first, Some(1202));
+    }
+
+    #[test]
+    fn saturation_with_a_gain_lasts_until_the_load_drops() {
+        let mut state = state_after_stall();
+        assert!((0..1000).all(|_| state.update(load(50, 2, 95))));
+
+        assert!(!state.update(load(50, 2, 80)));
+    }
+
+    #[test]
+    fn short_burst_does_not_count_as_sustained() {
+        let mut state = Saturation::default();
+        for throughput in [10, 10, 240, 240] {
+            assert!(!state.update(load(20, 3, throughput)));
+        }
+
+        assert!((0..1000).all(|_| state.update(load(85, 14, 220))));
+    }
+
+    #[test]
+    fn volume_whose_burst_credit_has_ended_leaves_saturation_only_once() {
+        // The number of measurements to detect it again depends on the sync time.
+        for (sync_millis, expected) in [(20, 6), (5, 8)] {
+            let mut state = Saturation::default();
+            assert!((0..100).all(|_| !state.update(load(30, 1, 500))));
+
+            let mut is_saturated = false;
+            let mut unsaturated = 0;
+            for _ in 0..5000 {
+                let throughput = if is_saturated { 200 } else { 110 };
+                is_saturated = state.update(load(90, sync_millis, throughput));
+                unsaturated += usize::from(!is_saturated);
+            }
+            assert_eq!(unsaturated, expected, "{sync_millis}");
+        }
     }
 
     #[test]
