@@ -1,7 +1,9 @@
 //! When a journal file counts as full. Before it is reused, each segment with entries in it is synced, so a file that
 //! many segments share must be larger to keep those syncs rare.
 
-/// The size for a few segments. A larger file would save nothing, and take longer to replay.
+/// The size for a few segments. A new file is filled with zeros as it grows, which delays commits until it is full.
+const BYTES_MIN: u64 = 16 << 20;
+/// Up to this size, only the number of segments matters.
 const BASE_BYTES: u64 = 64 << 20;
 /// With this many bytes per sync, the sync's own cost is small.
 const BYTES_PER_SEGMENT: u64 = 2 << 20;
@@ -31,7 +33,7 @@ impl FileContents {
         let for_segments = self.segments.saturating_mul(BYTES_PER_SEGMENT);
         let for_entries = (self.bytes / self.entries.max(1)).saturating_mul(ENTRIES_MAX);
 
-        for_segments.min(for_entries).max(BASE_BYTES).min(bytes_max)
+        for_segments.clamp(BYTES_MIN, for_entries.max(BASE_BYTES)).min(bytes_max)
     }
 }
 
@@ -48,8 +50,8 @@ mod tests {
     #[test]
     fn file_grows_with_its_segments() {
         assert_eq!(
-            [0, 1, 32, 100, 2000].map(|count| limit_mib(count, 16 << 10, 256)),
-            [64, 64, 64, 200, 256]
+            [0, 1, 12, 32, 100, 2000].map(|count| limit_mib(count, 16 << 10, 256)),
+            [16, 16, 24, 64, 200, 256]
         );
     }
 
