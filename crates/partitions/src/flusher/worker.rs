@@ -47,6 +47,8 @@ struct RoundLimits {
     is_alone: bool,
     is_saturated: bool,
     uses_prefix_syncs: bool,
+    /// Whether the [`JournalPolicy`] applies.
+    uses_policy: bool,
     /// See [`journal_policy`](super::journal_policy).
     sync_cost: usize,
 }
@@ -189,7 +191,8 @@ impl<S: Storage> FlushWorker<S> {
         let is_alone = round.partitions.len() == 1
             && round.tails.is_empty()
             && !self.syncers.is_syncing_a_group();
-        if !is_alone {
+        let uses_policy = !is_alone || saves_operations_alone(journal);
+        if uses_policy {
             self.inner.has_used_sync_cost.store(true, Ordering::Relaxed);
         }
 
@@ -202,19 +205,27 @@ impl<S: Storage> FlushWorker<S> {
             && support.is_some_and(|support| support.alignment.get() <= MAX_TAIL_BYTES as u64);
 
         let flush_cost = self.inner.sync_cost.load(Ordering::Relaxed);
-        let sync_cost = if uses_prefix_syncs { flush_cost / 2 } else { flush_cost };
-        RoundLimits { is_alone, is_saturated, uses_prefix_syncs, sync_cost }
+        let sync_cost = if uses_prefix_syncs {
+            flush_cost / 2
+        } else if is_alone {
+            // It shares the file system's commit with no other flush, and so takes three operations instead of two.
+            flush_cost * 3 / 2
+        } else {
+            flush_cost
+        };
+
+        RoundLimits { is_alone, is_saturated, uses_prefix_syncs, uses_policy, sync_cost }
     }
 
     fn choose_method(
         &mut self,
         journal: &Arc<Journal<S>>,
         partition: &Target<S>,
-        RoundLimits { is_alone, is_saturated, uses_prefix_syncs, sync_cost }: RoundLimits,
+        RoundLimits { is_saturated, uses_prefix_syncs, uses_policy, sync_cost, .. }: RoundLimits,
     ) -> SyncMethod<S> {
         // A queued sync will cover the new records too, so only a small append is worth writing twice.
-        let follows_policy = !is_alone && !self.syncers.is_queued(partition);
-        let max_journaled = if is_alone {
+        let follows_policy = uses_policy && !self.syncers.is_queued(partition);
+        let max_journaled = if !uses_policy {
             max_journaled_bytes_alone(is_saturated)
         } else if !follows_policy {
             MAX_JOURNALED_BYTES_SMALL
@@ -276,9 +287,10 @@ impl<S: Storage> FlushWorker<S> {
             [] => false,
             [(partition, _)] => {
                 let is_saturated = self.inner.is_saturated.load(Ordering::Relaxed);
-                self.uses_journal
-                    && bytes <= max_journaled_bytes_alone(is_saturated)
-                    && !partition.is_preallocated()
+                let is_cheaper = bytes <= max_journaled_bytes_alone(is_saturated)
+                    || saves_operations_alone(journal);
+
+                self.uses_journal && is_cheaper && !partition.is_preallocated()
             }
             _ => true,
         };
@@ -345,7 +357,12 @@ fn push_and_prune<T: ?Sized>(list: &mut Vec<Weak<T>>, item: &Arc<T>) {
     list.push(Arc::downgrade(item));
 }
 
-/// The most bytes to write to the journal if no other partition shares the commit.
+/// Whether a commit for a single partition takes fewer operations than its flush. Without a write cache, it takes only one.
+fn saves_operations_alone<S: Storage>(journal: &Journal<S>) -> bool {
+    journal.prefix_sync_support().is_some_and(|support| support.is_write_through)
+}
+
+/// The most bytes to write to the journal if no other partition shares the commit, and that saves no operations.
 fn max_journaled_bytes_alone(is_saturated: bool) -> usize {
     if is_saturated { MAX_JOURNALED_BYTES_SMALL } else { MAX_JOURNALED_BYTES_UNSATURATED }
 }

@@ -1,4 +1,4 @@
-//! Prefix syncs, which only a saturated disk gets, with segment rolls, journal reuse and faults.
+//! What only a saturated disk gets, such as prefix syncs, with segment rolls, journal reuse and faults.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,6 +17,10 @@ const VALUE_BYTES: usize = 30_000;
 /// The journal gets an eighth, so its files are reused.
 const DISK_BYTES: u64 = 64 << 20;
 const REQUESTS_MAX: usize = 70;
+
+/// The magic and version of a journal frame.
+const FRAME_WITHOUT_TAILS: &[u8] = b"OTLJ\0\x02";
+const FRAME_WITH_TAILS: &[u8] = b"OTLJ\0\x03";
 
 fn start_node(http: &str, is_write_through: bool, io_threads: &str) -> Result<Node> {
     let properties =
@@ -43,13 +47,20 @@ fn start_node(http: &str, is_write_through: bool, io_threads: &str) -> Result<No
     Ok(node)
 }
 
-fn count_frames_with_tails(node: &Node) -> usize {
+fn count_frames(node: &Node, start: &[u8]) -> usize {
     let files = files_below(&node.data_dir().join("ottla-journal")).collect::<Vec<_>>();
-    let count = |bytes: Vec<u8>| {
-        bytes.chunks(4096).filter(|block| block.starts_with(b"OTLJ\0\x03")).count()
-    };
+    let count =
+        |bytes: Vec<u8>| bytes.chunks(4096).filter(|block| block.starts_with(start)).count();
 
     files.iter().filter_map(|path| std::fs::read(path).ok()).map(count).sum()
+}
+
+fn is_saturated(http: &str) -> Result<bool> {
+    let (_, metrics) = http_get(http, "/metrics")?;
+    let is_set =
+        |line: &str| line.starts_with("ottla_log_directory_saturated") && line.ends_with(" 1");
+
+    Ok(metrics.lines().any(is_set))
 }
 
 /// Returns the number of acknowledged records in each partition.
@@ -80,12 +91,9 @@ fn check_nothing_is_lost(fault: Fault, is_write_through: bool, io_threads: &str)
     let acknowledged = std::thread::scope(|scope| {
         let producers =
             [(); 2].map(|()| scope.spawn(|| produce_until_failure(&bootstrap, &has_ended)));
-        wait_until("prefix syncs", TIMEOUT, || count_frames_with_tails(&node) >= 12)?;
+        wait_until("prefix syncs", TIMEOUT, || count_frames(&node, FRAME_WITH_TAILS) >= 12)?;
 
-        let (_, metrics) = http_get(&http, "/metrics")?;
-        let is_set =
-            |line: &str| line.starts_with("ottla_log_directory_saturated") && line.ends_with(" 1");
-        ensure!(metrics.lines().any(is_set), "the metric shows no saturation");
+        ensure!(is_saturated(&http)?, "the metric shows no saturation");
         ensure!(!has_ended.load(Ordering::Relaxed), "the load ended before the fault");
 
         inject(&mut node, fault, &has_ended)?;
@@ -161,4 +169,63 @@ fn full_disk_loses_no_acknowledged_tail() -> Result<()> {
 fn shutdown_completes_a_running_group() -> Result<()> {
     simulated!(only);
     check_nothing_is_lost(Fault::Shutdown, true, "2")
+}
+
+/// Counts how many of 20 appends to a single partition use the journal of a saturated disk. All must survive a power cut.
+fn count_journaled_appends_of_one_partition(is_write_through: bool) -> Result<usize> {
+    const LARGE_VALUE_BYTES: usize = 60_000;
+
+    let http = free_address()?;
+    let mut node = start_node(&http, is_write_through, "8")?;
+
+    // On so slow a disk, only several partitions create the journal.
+    let mut wide = RawProducer::connect(node.bootstrap(), PARTITIONS, 1)?;
+    for _ in 0..3 {
+        wide.send()?;
+        wide.receive()?;
+    }
+
+    let mut producer = RawProducer::connect(node.bootstrap(), 1, LARGE_VALUE_BYTES)?;
+    let mut acknowledged = 0;
+    let mut produce = || -> Result<()> {
+        producer.send()?;
+        ensure!(producer.receive()?[0].error_code == 0, "the append failed");
+
+        acknowledged += 1;
+        ensure!(acknowledged <= REQUESTS_MAX, "the disk did not count as saturated in time");
+        Ok(())
+    };
+
+    while !is_saturated(&http)? {
+        produce()?;
+    }
+
+    let frames_before = count_frames(&node, FRAME_WITHOUT_TAILS);
+    (0..20).try_for_each(|_| produce())?;
+    let journaled = count_frames(&node, FRAME_WITHOUT_TAILS) - frames_before;
+
+    inject(&mut node, Fault::PowerCut, &AtomicBool::new(true))?;
+    start_on_own_host(&mut node)?;
+
+    let records = node.consume("t")?.lines().filter(|line| line.len() == LARGE_VALUE_BYTES).count();
+    ensure!(records == acknowledged, "read {records} of {acknowledged} records");
+    Ok(journaled)
+}
+
+#[test]
+fn single_partition_alternates_between_journal_and_segment_without_a_write_cache() -> Result<()> {
+    simulated!(only);
+
+    let journaled = count_journaled_appends_of_one_partition(true)?;
+    ensure!((5..=10).contains(&journaled), "{journaled} appends used the journal");
+    Ok(())
+}
+
+#[test]
+fn single_partition_writes_once_with_a_write_cache() -> Result<()> {
+    simulated!(only);
+
+    let journaled = count_journaled_appends_of_one_partition(false)?;
+    ensure!(journaled == 0, "{journaled} appends used the journal");
+    Ok(())
 }
