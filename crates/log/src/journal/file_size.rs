@@ -3,7 +3,7 @@
 
 /// The size for a few segments. A new file is filled with zeros as it grows, which delays commits until it is full.
 const BYTES_MIN: u64 = 16 << 20;
-/// Up to this size, only the number of segments matters.
+/// Any file may reach this size while the other one is not free yet, so that there is time to sync that one's segments.
 const BASE_BYTES: u64 = 64 << 20;
 /// With this many bytes per sync, the sync's own cost is small.
 const BYTES_PER_SEGMENT: u64 = 2 << 20;
@@ -29,11 +29,12 @@ pub(super) struct FileContents {
 
 impl FileContents {
     /// The size at which the file is full, if it keeps getting such entries.
-    pub(super) fn size_limit(self, bytes_max: u64) -> u64 {
+    pub(super) fn size_limit(self, bytes_max: u64, is_other_file_full: bool) -> u64 {
         let for_segments = self.segments.saturating_mul(BYTES_PER_SEGMENT);
         let for_entries = (self.bytes / self.entries.max(1)).saturating_mul(ENTRIES_MAX);
+        let bytes_min = if is_other_file_full { BASE_BYTES } else { BYTES_MIN };
 
-        for_segments.clamp(BYTES_MIN, for_entries.max(BASE_BYTES)).min(bytes_max)
+        for_segments.clamp(bytes_min, for_entries.max(BASE_BYTES)).min(bytes_max)
     }
 }
 
@@ -43,8 +44,9 @@ mod tests {
 
     fn limit_mib(segments: u64, entry_bytes: u64, max_mib: u64) -> u64 {
         let entries = 3 * segments;
-        FileContents { bytes: entries * entry_bytes, entries, segments }.size_limit(max_mib << 20)
-            >> 20
+        let contents = FileContents { bytes: entries * entry_bytes, entries, segments };
+
+        contents.size_limit(max_mib << 20, false) >> 20
     }
 
     #[test]

@@ -205,9 +205,13 @@ struct OpenFile<F> {
     bytes_max: u64,
 }
 
-impl<F> OpenFile<F> {
-    fn size_limit(&self) -> u64 {
-        self.contents.size_limit(self.bytes_max)
+impl<F> State<F> {
+    /// The bytes in the open file, and the size at which it is full.
+    fn open_file_usage(&self) -> Option<(u64, u64)> {
+        let open = self.open.as_ref()?;
+        let limit = open.contents.size_limit(open.bytes_max, !self.full.is_empty());
+
+        Some((open.contents.bytes, limit))
     }
 }
 
@@ -337,8 +341,8 @@ impl<S: Storage> Journal<S> {
         }
 
         let len = state.builder.padded_len();
-        let fits = |open: &OpenFile<S::File>| open.contents.bytes + len <= open.size_limit();
-        if !state.open.as_ref().is_some_and(fits) && !self.roll_file(state, len)? {
+        let fits = state.open_file_usage().is_some_and(|(bytes, limit)| bytes + len <= limit);
+        if !fits && !self.roll_file(state, len)? {
             return Ok(false);
         }
 
@@ -442,8 +446,7 @@ impl<S: Storage> Journal<S> {
     /// Whether the open file is at least half full, or there is none. The oldest full file should then be released
     /// without delay.
     pub fn is_running_out_of_space(&self) -> bool {
-        let state = self.state.lock();
-        state.open.as_ref().is_none_or(|open| open.contents.bytes >= open.size_limit() / 2)
+        self.state.lock().open_file_usage().is_none_or(|(bytes, limit)| bytes >= limit / 2)
     }
 
     /// Stops reusing full files, for good. Call it when a partition's segments cannot be synced, so that the next

@@ -359,6 +359,33 @@ fn assert_file_is_full_at_commit(capacity: Option<usize>, last: usize) {
 }
 
 #[test]
+fn file_of_one_segment_exceeds_16_mib_only_while_the_other_is_not_free() {
+    let mut disk = TestDisk::new();
+    disk.journal = Arc::new(disk.directory.journal(512 << 20));
+    let mut log = disk.create("t-0");
+    let value = "x".repeat(1_000_000);
+
+    let mut commit = || {
+        append(&mut log, &value);
+        disk.commit(&mut [&mut log]);
+        disk.journal.oldest_full()
+    };
+
+    assert_eq!((1..=20).find(|_| commit().is_some()), Some(17));
+    let first = disk.journal.oldest_full();
+
+    // `commit` fails if the journal is full.
+    assert!((0..20).all(|_| commit() == first));
+    assert!(!disk.journal.is_running_out_of_space());
+
+    log.flush().unwrap();
+    disk.journal.release(first.unwrap()).unwrap();
+    append(&mut log, "last");
+    disk.commit(&mut [&mut log]);
+    assert!(disk.journal.oldest_full() > first);
+}
+
+#[test]
 fn a_suspended_journal_frees_its_files_once_their_segments_are_synced() {
     let disk = TestDisk::new();
     let mut log = disk.create("t-0");
