@@ -133,7 +133,7 @@ struct FlusherShared<S: Storage> {
     /// The last results of `load`.
     is_saturated: AtomicBool,
     sync_cost: AtomicUsize,
-    /// Whether a round has had several partitions since then. Otherwise the sync cost has had no effect.
+    /// Whether a round has followed the journal policy since then. Otherwise the sync cost has had no effect.
     has_used_sync_cost: AtomicBool,
     /// The most partitions that are synced in parallel. The default applies until it is set.
     io_threads: OnceLock<IoThreads>,

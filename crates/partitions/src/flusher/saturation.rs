@@ -40,11 +40,6 @@ const EFFICIENT_APPEND_BYTES: u64 = 256 << 10;
 /// The number of measurements to skip after a saturation that has gained nothing.
 const PAUSE: u8 = 60;
 
-/// After the [history](ThroughputHistory) has ended a saturation, the next one takes this many measurements to begin.
-const MEASUREMENTS_TO_BEGIN_IF_CAUTIOUS: u8 = 6;
-/// That holds for this many, about ten minutes of load.
-const CAUTIOUS_MEASUREMENTS: u16 = 1200;
-
 /// A disk's load over about half a second.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Measurement {
@@ -60,6 +55,14 @@ impl Measurement {
     fn reaches(self, busy_percent: u128, sync_time: Duration) -> bool {
         self.busy_percent >= busy_percent && self.mean_sync_time >= sync_time
     }
+
+    fn is_slow(self) -> bool {
+        self.reaches(BUSY_PERCENT_IF_SLOW, SLOW_SYNC_TIME)
+    }
+
+    fn is_busy(self) -> bool {
+        self.is_slow() || self.reaches(BUSY_PERCENT_TO_BEGIN, SYNC_TIME_TO_BEGIN)
+    }
 }
 
 /// The state of one log directory.
@@ -67,22 +70,17 @@ impl Measurement {
 pub(super) struct Saturation {
     phase: Phase,
     history: ThroughputHistory,
-    /// What remains of [`CAUTIOUS_MEASUREMENTS`].
-    cautious_measurements: u16,
 }
 
 impl Saturation {
     /// Returns whether the disk counts as saturated until the next measurement.
     pub(super) fn update(&mut self, load: Measurement) -> bool {
-        let is_cautious = self.cautious_measurements > 0;
-        self.cautious_measurements = self.cautious_measurements.saturating_sub(1);
+        self.history.record(load.throughput, self.phase.is_saturated(), load.is_busy());
+        self.phase.update(load);
 
-        self.history.record(load.throughput, self.phase.is_saturated());
-        self.phase.update(load, is_cautious);
-
-        // A burst credit can make the history wrong. It must not end the saturation of such a volume again and again.
-        if !is_cautious && self.phase.is_saturated() && self.history.shows_no_gain() {
-            *self = Self { cautious_measurements: CAUTIOUS_MEASUREMENTS, ..Self::default() };
+        if self.phase.is_saturated() && self.history.shows_no_gain() {
+            // A burst credit can make the history wrong. Without it, such a volume is detected again and stays saturated.
+            *self = Self::default();
         }
         self.phase.is_saturated()
     }
@@ -115,7 +113,7 @@ impl Phase {
         matches!(self, Self::Saturated { .. })
     }
 
-    fn update(&mut self, load: Measurement, is_cautious: bool) {
+    fn update(&mut self, load: Measurement) {
         let has_small_appends = load.mean_append_bytes < EFFICIENT_APPEND_BYTES;
 
         match *self {
@@ -123,7 +121,7 @@ impl Phase {
             Self::Paused { remaining } => *self = Self::Paused { remaining: remaining - 1 },
             _ if !has_small_appends => *self = Self::default(),
             Self::Unsaturated { busy_measurements } => {
-                *self = Self::detect(busy_measurements, load, is_cautious);
+                *self = Self::detect(busy_measurements, load);
             }
             Self::Saturated { initial, .. }
                 if load.reaches(BUSY_PERCENT_TO_LAST, SYNC_TIME_TO_LAST) =>
@@ -135,21 +133,14 @@ impl Phase {
     }
 
     /// The next state of an unsaturated disk.
-    fn detect(mut busy_measurements: u8, load: Measurement, is_cautious: bool) -> Self {
-        let is_slow = load.reaches(BUSY_PERCENT_IF_SLOW, SLOW_SYNC_TIME);
-        if is_slow || load.reaches(BUSY_PERCENT_TO_BEGIN, SYNC_TIME_TO_BEGIN) {
+    fn detect(mut busy_measurements: u8, load: Measurement) -> Self {
+        if load.is_busy() {
             busy_measurements += 1;
         } else if !load.reaches(BUSY_PERCENT_TO_KEEP_COUNT, SYNC_TIME_TO_KEEP_COUNT) {
             busy_measurements = 0;
         }
 
-        let begins = if is_cautious {
-            busy_measurements >= MEASUREMENTS_TO_BEGIN_IF_CAUTIOUS
-        } else {
-            is_slow || busy_measurements >= MEASUREMENTS_TO_BEGIN
-        };
-
-        if begins {
+        if load.is_slow() || busy_measurements == MEASUREMENTS_TO_BEGIN {
             Self::Saturated { initial: load, relaxed: 0 }
         } else {
             Self::Unsaturated { busy_measurements }
@@ -256,22 +247,35 @@ mod tests {
         assert_eq!(count_after_stall(load(10, 1, 10)), 0);
     }
 
-    #[test]
-    fn replicas_that_share_the_waiting_all_become_saturated() {
-        let mut states = [Saturation::default(); 3];
+    /// For each of 40 measurements, whether all three replicas are saturated. Together, they gain 50%.
+    fn run_replicas(earlier_throughput: u128) -> Vec<bool> {
+        let mut state = Saturation::default();
+        assert!((0..20).all(|_| !state.update(load(20, 3, earlier_throughput))));
+
+        let mut states = [state; 3];
         let mut is_saturated = [false; 3];
 
-        for step in 0..20 {
+        let run_step = |step: usize| {
             // One of the replicas that still write twice is the slowest.
             let unsaturated = Vec::from_iter((0..3).filter(|replica| !is_saturated[*replica]));
             let slowest = unsaturated.get(step % unsaturated.len().max(1));
-            let throughput = if slowest.is_some() { 100 } else { 170 };
+            let throughput = if slowest.is_some() { 100 } else { 150 };
 
             for (replica, state) in states.iter_mut().enumerate() {
                 let (busy, millis) = if slowest == Some(&replica) { (60, 15) } else { (20, 3) };
                 is_saturated[replica] = state.update(load(busy, millis, throughput));
             }
-            assert!(step < 2 || is_saturated == [true; 3], "step {step}: {states:?}");
+            is_saturated == [true; 3]
+        };
+        (0..40).map(run_step).collect()
+    }
+
+    #[test]
+    fn replicas_that_share_the_waiting_all_become_saturated() {
+        for (earlier_throughput, steps) in [(10, 2), (100, 10), (140, 10)] {
+            let results = run_replicas(earlier_throughput);
+
+            assert!(!results[steps..].contains(&false), "{earlier_throughput}: {results:?}");
         }
     }
 
@@ -310,21 +314,11 @@ mod tests {
     }
 
     #[test]
-    fn stalls_after_a_useless_saturation_are_ignored_for_ten_minutes() {
+    fn pauses_between_bursts_do_not_end_a_saturation_with_a_gain() {
         let mut state = state_after_stall();
-        assert!((0..10).any(|_| !state.update(load(50, 2, 75))));
 
-        let stall = [load(40, 5, 75), load(80, 5, 75), load(90, 15, 30), load(80, 5, 75)];
-        let first = stall.into_iter().cycle().take(2000).position(|load| state.update(load));
-        assert_eq!(first, Some(1202));
-    }
-
-    #[test]
-    fn saturation_with_a_gain_lasts_until_the_load_drops() {
-        let mut state = state_after_stall();
-        assert!((0..1000).all(|_| state.update(load(50, 2, 95))));
-
-        assert!(!state.update(load(50, 2, 80)));
+        let cycle = [[load(90, 12, 115); 5], [load(30, 2, 40); 5]];
+        assert!(cycle.into_iter().flatten().cycle().take(1000).all(|load| state.update(load)));
     }
 
     #[test]
@@ -339,20 +333,31 @@ mod tests {
 
     #[test]
     fn volume_whose_burst_credit_has_ended_leaves_saturation_only_once() {
-        // The number of measurements to detect it again depends on the sync time.
-        for (sync_millis, expected) in [(20, 6), (5, 8)] {
+        // The number of measurements to detect it, twice, depends on the sync time.
+        for (sync_millis, expected) in [(20, 1), (5, 5)] {
             let mut state = Saturation::default();
             assert!((0..100).all(|_| !state.update(load(30, 1, 500))));
 
             let mut is_saturated = false;
             let mut unsaturated = 0;
             for _ in 0..5000 {
-                let throughput = if is_saturated { 200 } else { 110 };
+                // A fixed rate, just above what the volume can write twice.
+                let throughput = if is_saturated { 70 } else { 62 };
                 is_saturated = state.update(load(90, sync_millis, throughput));
                 unsaturated += usize::from(!is_saturated);
             }
             assert_eq!(unsaturated, expected, "{sync_millis}");
         }
+    }
+
+    #[test]
+    fn throughput_of_a_busy_disk_does_not_count_as_sustained() {
+        let mut state = Saturation::default();
+        for busy_percent in [80, 80, 50].repeat(3) {
+            assert!(!state.update(load(busy_percent, 5, 62)));
+        }
+
+        assert!((0..1000).all(|_| state.update(load(90, 12, 70))));
     }
 
     #[test]

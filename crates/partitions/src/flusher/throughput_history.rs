@@ -1,4 +1,4 @@
-//! Compares a disk's throughput while it counts as [saturated](super::saturation) with what it has sustained otherwise.
+//! Compares a disk's throughput at the start of a [saturation](super::saturation) with what it has sustained before.
 //!
 //! After a stall, a fast disk with a steady load looks like a capped volume: both are busy, with slow syncs. Only the
 //! throughput before the stall shows that the disk can write every byte twice.
@@ -12,34 +12,40 @@ pub(super) const GAIN_PERCENT: u128 = 130;
 /// Throughputs are in record bytes per millisecond.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ThroughputHistory {
-    /// The latest measurements, which were all saturated or all not. Only the last `len` are valid.
+    /// The latest throughputs, the newest last.
     window: [u128; WINDOW_LEN],
-    len: usize,
+    /// The number of throughputs since `is_saturated` has changed.
+    count: usize,
     is_saturated: bool,
     /// The highest throughput that all measurements of an unsaturated window have reached.
     sustained: Option<u128>,
 }
 
 impl ThroughputHistory {
-    /// `is_saturated` is the state during the measurement.
-    pub(super) fn record(&mut self, throughput: u128, is_saturated: bool) {
+    /// `is_saturated` is the state during the measurement. A busy disk does not show what it can sustain, because it may
+    /// be falling behind.
+    pub(super) fn record(&mut self, throughput: u128, is_saturated: bool, is_busy: bool) {
         if self.is_saturated != is_saturated {
             self.is_saturated = is_saturated;
-            self.len = 0;
+            self.count = 0;
+        }
+        if is_busy && !is_saturated {
+            return;
         }
 
         self.window.rotate_left(1);
         self.window[WINDOW_LEN - 1] = throughput;
-        self.len = WINDOW_LEN.min(self.len + 1);
+        self.count = self.count.saturating_add(1);
 
-        if !is_saturated && self.len == WINDOW_LEN {
+        if !is_saturated && self.count >= WINDOW_LEN {
             self.sustained = self.sustained.max(self.window.into_iter().min());
         }
     }
 
-    /// Whether a saturated window has gained nothing. False while either throughput is unknown.
+    /// Whether the first window of a saturation has just ended without a gain. Later ones are not compared, because a
+    /// lower throughput may then be a pause between bursts.
     pub(super) fn shows_no_gain(&self) -> bool {
-        if !self.is_saturated || self.len < WINDOW_LEN {
+        if !self.is_saturated || self.count != WINDOW_LEN {
             return false;
         }
 

@@ -192,7 +192,7 @@ fn count_journaled_appends_of_one_partition(is_write_through: bool) -> Result<us
         ensure!(producer.receive()?[0].error_code == 0, "the append failed");
 
         acknowledged += 1;
-        ensure!(acknowledged <= REQUESTS_MAX, "the disk did not count as saturated in time");
+        ensure!(acknowledged <= REQUESTS_MAX, "the condition was not met in time");
         Ok(())
     };
 
@@ -203,6 +203,12 @@ fn count_journaled_appends_of_one_partition(is_write_through: bool) -> Result<us
     let frames_before = count_frames(&node, FRAME_WITHOUT_TAILS);
     (0..20).try_for_each(|_| produce())?;
     let journaled = count_frames(&node, FRAME_WITHOUT_TAILS) - frames_before;
+
+    // Only a last append in the journal needs a replay, because a segment's sync covers all earlier ones.
+    let frames = frames_before + journaled;
+    while journaled > 0 && count_frames(&node, FRAME_WITHOUT_TAILS) == frames {
+        produce()?;
+    }
 
     inject(&mut node, Fault::PowerCut, &AtomicBool::new(true))?;
     start_on_own_host(&mut node)?;
