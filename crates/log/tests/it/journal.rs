@@ -383,6 +383,10 @@ fn file_of_one_segment_exceeds_16_mib_only_while_the_other_is_not_free() {
     append(&mut log, "last");
     disk.commit(&mut [&mut log]);
     assert!(disk.journal.oldest_full() > first);
+
+    let after = disk.crash();
+    open(&after).unwrap();
+    assert_eq!(recovered_values(&after, "t-0").len(), 1 + 17 + 20 + 1);
 }
 
 #[test]
