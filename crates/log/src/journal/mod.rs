@@ -305,15 +305,20 @@ impl<S: Storage> Journal<S> {
         }
 
         let file = state.open.as_ref().map_or(0, |open| open.number);
-        let first = added.into_iter().map(|(share, read)| {
-            let end = share.position + share.len as u64;
-            share.outcome.get_or_init(|| read).is_ok() && share.incarnation.record_entry(file, end)
-        });
-        let first: Vec<bool> = first.collect();
+        let mut first = Vec::with_capacity(added.len());
 
-        if let Some(open) = &mut state.open {
-            open.contents.entries += first.len() as u64;
-            open.contents.segments += first.iter().filter(|is_first| **is_first).count() as u64;
+        for (share, read) in added {
+            let end = share.position + share.len as u64;
+            let is_first = share.outcome.get_or_init(|| read).is_ok()
+                && share.incarnation.record_entry(file, end);
+            first.push(is_first);
+
+            if let Some(open) = &mut state.open {
+                open.contents.entries += 1;
+                if is_first {
+                    open.contents.add_partition(&share.incarnation.partition, open.bytes_max);
+                }
+            }
         }
         Ok(Commit::Done { file: JournalFile(file), first })
     }

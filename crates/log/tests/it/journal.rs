@@ -390,6 +390,25 @@ fn file_of_one_segment_exceeds_16_mib_only_while_the_other_is_not_free() {
 }
 
 #[test]
+fn rolled_segments_do_not_enlarge_a_file() {
+    let mut disk = TestDisk::new();
+    disk.journal = Arc::new(disk.directory.journal(512 << 20));
+    let mut log = disk.create("t-0");
+    let value = "x".repeat(1_000_000);
+
+    let first_full = (1..=20).find(|_| {
+        log.roll(wall_time(1)).unwrap();
+        append(&mut log, "first");
+        log.flush().unwrap();
+
+        append(&mut log, &value);
+        disk.commit(&mut [&mut log]);
+        disk.journal.oldest_full().is_some()
+    });
+    assert_eq!(first_full, Some(17));
+}
+
+#[test]
 fn a_suspended_journal_frees_its_files_once_their_segments_are_synced() {
     let disk = TestDisk::new();
     let mut log = disk.create("t-0");
