@@ -46,6 +46,8 @@ pub struct VerificationReport {
     pub stopped: bool,
     /// The offset at which the first corrupt or torn batch starts.
     pub first_corrupt_offset: Option<Offset>,
+    /// The base offset of the last segment that does not continue a previous one. A gap may be from compaction.
+    pub contiguous_from: Offset,
 }
 
 impl VerificationReport {
@@ -343,6 +345,8 @@ impl<S: Storage> SegmentVerifier<'_, S> {
         let path = self.path(LOG_SUFFIX);
         if self.base < state.end {
             verified.add_finding(path.clone(), 0, Problem::Overlap { end: state.end });
+        } else if state.end < self.base {
+            verified.contiguous_from = self.base;
         }
 
         let mut indexes = IndexVerifier::read(self)?;

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ottla_log::format::META_PROPERTIES_FILE;
+use ottla_log::format::{META_PROPERTIES_FILE, SNAPSHOT_SUFFIX, offset_in_name};
 use ottla_log::{
     DirectoryError, Finding, LogDirectory, Offsets, Problem, Remedy, Storage as _,
     StorageFile as _, VerificationReport, unclean_recovery_points, verify_unflushed,
@@ -59,14 +59,11 @@ pub fn verify_directories(
 
         // There is a recovery point only without the clean-shutdown marker. A copy outside a log directory lacks the marker
         // too, but shows no crash.
-        let has_crashed = point.is_some() && dir.with_file_name(META_PROPERTIES_FILE).exists();
-
-        // An incomplete last batch is no corruption then: a power loss tears the uncommitted records of every partition that
-        // was being synced.
-        if has_crashed
+        if let Some(point) = point
+            && dir.with_file_name(META_PROPERTIES_FILE).exists()
             && are_journals_replayed
-            && let [finding] = verified.findings.as_slice()
-            && is_incomplete_batch(&storage, finding).map_err(|error| io_failure(dir, error))?
+            && are_torn_writes(&storage, &verified, point)
+                .map_err(|error| io_failure(dir, error))?
         {
             report.corrupt = false;
         }
@@ -91,6 +88,50 @@ fn recovery_point(
     let partition = TopicPartition::parse(&base_name(dir));
     let offsets = checkpoints.get(log_dir).and_then(Option::as_ref);
     Ok(offsets.map(|all| partition.and_then(|it| all.get(&it).copied()).unwrap_or_default()))
+}
+
+/// Whether a power loss explains all findings. It tears the uncommitted records of every partition that was being synced,
+/// and the producer snapshot of a segment roll that was not synced yet.
+fn are_torn_writes(
+    storage: &OverlayStorage,
+    verified: &VerificationReport,
+    recovery_point: Offset,
+) -> std::io::Result<bool> {
+    // A full list may omit other findings.
+    if verified.findings.len() >= VerificationReport::MOST_FINDINGS {
+        return Ok(false);
+    }
+
+    // Only the batches before a snapshot can replace it. A gap may be lost records, or those in remote storage.
+    let unsynced_from = recovery_point.max(verified.contiguous_from.next());
+
+    let mut others = Vec::new();
+    for finding in &verified.findings {
+        if !is_unwritten_snapshot(storage, finding, unsynced_from)? {
+            others.push(finding);
+        }
+    }
+
+    match others.as_slice() {
+        [] => Ok(true),
+        [finding] => is_incomplete_batch(storage, finding),
+        _ => Ok(false),
+    }
+}
+
+/// Whether the file is a producer snapshot at or after `from`, and is empty or has only zeros. Recovery skips it.
+fn is_unwritten_snapshot(
+    storage: &OverlayStorage,
+    finding: &Finding,
+    from: Offset,
+) -> std::io::Result<bool> {
+    let offset = offset_in_name(&base_name(&finding.path), SNAPSHOT_SUFFIX);
+    if offset.is_none_or(|offset| offset < from) {
+        return Ok(false);
+    }
+
+    let content = storage.read_small(&finding.path)?;
+    Ok(content.is_some_and(|bytes| bytes.iter().all(|byte| *byte == 0)))
 }
 
 /// Whether the segment ends within a batch after the recovery point. A whole batch with a wrong checksum does not count.
@@ -197,7 +238,7 @@ pub struct PartitionReport {
     pub findings: Vec<FindingRow>,
     /// Where a repair would truncate the log.
     pub first_corrupt_offset: Option<u64>,
-    /// Whether there are findings, other than the torn tail that an unclean shutdown may leave.
+    /// Whether there are findings, other than the torn writes that an unclean shutdown may leave.
     pub corrupt: bool,
 }
 

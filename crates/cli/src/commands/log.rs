@@ -28,7 +28,7 @@ pub(crate) enum LogCommand {
     /// Check the record batches, indexes and producer snapshots of partitions for corruption; replays a crashed node's
     /// journal in memory, and changes no file
     ///
-    /// An incomplete last batch counts as corruption only after a clean shutdown.
+    /// After a crash, an incomplete last batch or an empty or zeroed new producer snapshot does not count as corruption.
     Verify(verify::VerifyArgs),
     /// Repair a partition of a stopped node, as log recovery after a crash would
     ///

@@ -130,6 +130,27 @@ fn torn_tail_after_a_crash_is_no_corruption() -> Result<()> {
     let result = verify()?;
     ensure!(result.code == Some(0) && result.stdout.contains("tail of 30 bytes"), "{result:?}");
 
+    // A power loss leaves a new snapshot empty, but not with other content.
+    let file = |offset: u64, suffix| active.with_file_name(format!("{offset:020}.{suffix}"));
+    let snapshot = file(40_000, "snapshot");
+    std::fs::write(&snapshot, "other content")?;
+    check_failure("corrupt snapshot", &verify()?, 10, &["is corrupt"])?;
+
+    for len in [0, 56] {
+        std::fs::write(&snapshot, vec![0; len])?;
+        let result = verify()?;
+        ensure!(result.code == Some(0) && result.stdout.contains("snapshot"), "{result:?}");
+    }
+
+    // Neither a snapshot at the first segment nor one after a gap can be rebuilt.
+    std::fs::write(&active, &intact)?;
+    for paths in [vec![file(0, "snapshot")], vec![file(50_000, "log"), file(50_000, "snapshot")]] {
+        paths.iter().try_for_each(|path| std::fs::write(path, ""))?;
+        check_failure("lost snapshot", &verify()?, 10, &["is corrupt"])?;
+
+        paths.iter().try_for_each(std::fs::remove_file)?;
+    }
+
     std::fs::remove_file(node.data_dir().join("meta.properties"))?;
     check_failure("copy", &verify()?, 10, &["is corrupt"])?;
     Ok(())

@@ -49,7 +49,7 @@ impl Render for PartitionReport {
         } else if self.findings.is_empty() {
             "ok"
         } else {
-            "ok; a torn tail is expected without a clean shutdown"
+            "ok; torn writes are expected without a clean shutdown"
         };
 
         let mut size = format_bytes(self.bytes);
