@@ -2,6 +2,8 @@
 
 mod compact;
 mod files;
+mod log_dir_state;
+mod missing_records;
 mod offline;
 mod overlay;
 mod repair;

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::path::{Path, PathBuf};
 
 use ottla_record::{BatchError, BatchHeader};
@@ -16,6 +16,7 @@ use ottla_types::{LeaderEpoch, Offset, Timestamp};
 use crate::batch_scanner::{VerifyingScanner, end_without_trailing_zeros, find_batch_after};
 use crate::checkpoint::{Offsets, parse_offsets};
 use crate::compact::ThrottleFn;
+use crate::directory::LogSize;
 use crate::epochs::LeaderEpochs;
 use crate::format::{
     CLEAN_SHUTDOWN_FILE, EPOCHS_FILE, INDEX_SUFFIX, LOG_SUFFIX, RECOVERY_POINTS_FILE,
@@ -46,8 +47,12 @@ pub struct VerificationReport {
     pub stopped: bool,
     /// The offset at which the first corrupt or torn batch starts.
     pub first_corrupt_offset: Option<Offset>,
-    /// The base offset of the last segment that does not continue a previous one. A gap may be from compaction.
-    pub contiguous_from: Offset,
+    /// The offsets between consecutive segments, in order. They are no findings, because compaction leaves gaps too.
+    pub gaps: Vec<Range<Offset>>,
+    /// The offset after the last intact batch, or the last segment's base offset if that is higher. Zero in a scrub.
+    pub end_offset: Offset,
+    /// The size of the segment files; `None` if there are none, and in a scrub.
+    pub size: Option<LogSize>,
 }
 
 impl VerificationReport {
@@ -205,11 +210,15 @@ pub fn verify_unflushed<S: Storage>(
     let logs: Vec<_> =
         files_with_suffix(LOG_SUFFIX).into_iter().map(|(base, entry)| (base, entry.len)).collect();
 
-    let mut verified = VerificationReport::default();
+    let bytes = logs.iter().map(|(_, len)| len).sum();
+    let size = logs.first().map(|(first, _)| LogSize { first: *first, bytes });
+
+    let mut verified = VerificationReport { size, ..VerificationReport::default() };
     let epochs = read_epochs(storage, dir, &mut verified)?;
     let all =
         SegmentList { files: &logs, next_base: None, epochs: epochs.as_ref(), recovery_point };
     let end = verify_segments(storage, dir, &all, &mut verified, pace)?;
+    verified.end_offset = end;
     if verified.stopped {
         return Ok(verified);
     }
@@ -345,8 +354,6 @@ impl<S: Storage> SegmentVerifier<'_, S> {
         let path = self.path(LOG_SUFFIX);
         if self.base < state.end {
             verified.add_finding(path.clone(), 0, Problem::Overlap { end: state.end });
-        } else if state.end < self.base {
-            verified.contiguous_from = self.base;
         }
 
         let mut indexes = IndexVerifier::read(self)?;
@@ -399,6 +406,10 @@ impl<S: Storage> SegmentVerifier<'_, S> {
             verified.first_corrupt_offset.get_or_insert(end);
             state.transactions = TransactionTracker::default();
         }
+        if let Some(next) = self.next.filter(|next| end < *next) {
+            verified.gaps.push(end..next);
+        }
+
         state.end = state.end.max(end);
         indexes.finish(verified, is_intact);
         Ok(ControlFlow::Continue(()))

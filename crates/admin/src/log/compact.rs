@@ -10,6 +10,7 @@ use ottla_types::Offset;
 use serde::Serialize;
 
 use super::offline::{OfflinePartition, now};
+use super::repair::{check_no_data_loss, verify_partition};
 use crate::{Exit, Failure, Reporter, Task};
 
 /// The configs that a running broker would have.
@@ -51,15 +52,23 @@ impl OfflinePartition {
             delete_retention: options.delete_retention,
             ..LogConfig::default()
         };
+
+        let verified = verify_partition(self, reporter)?;
+        check_no_data_loss(self, &verified, self.find_missing_records(&verified)?.as_ref())?;
+
         let accept_corruption = false;
         let (mut log, _) = self.recover(self.recovery_point(), accept_corruption, config)?;
         log.flush().map_err(log_error_to_failure)?;
         let before = log.size_bytes();
 
+        // If this command is interrupted, the broker accepts only the gaps up to this checkpoint.
+        let recovery_point = log.recovery_point();
+        self.write_checkpoint(Checkpoint::RecoveryPoints, recovery_point)?;
+
         // Compact only committed records; later ones may still be truncated.
         let committed = match self.read_checkpoint(Checkpoint::HighWatermarks)? {
-            Some(high_watermark) => high_watermark.min(log.end_offset()),
-            None => log.end_offset(),
+            Some(high_watermark) => high_watermark.min(recovery_point),
+            None => recovery_point,
         };
         let from = self.read_checkpoint(Checkpoint::CleanerOffsets)?;
         let result =

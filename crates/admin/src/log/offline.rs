@@ -7,10 +7,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use ottla_log::format::INCARNATION_SUFFIX;
 use ottla_log::{
     Checkpoint, FsStorage, LogConfig, LogDirectory, Offsets, OpenInfo, PartitionLog,
-    RecoveryReport, Storage, UnrecoveredLog,
+    RecoveryReport, Storage, UnrecoveredLog, VerificationReport,
 };
 use ottla_types::{Offset, TopicPartition, WallTime};
 
+use super::missing_records::{ExpectedRecords, MissingRecords};
 use crate::{Exit, Failure};
 
 /// A partition of a stopped node. Its log directory is locked until this is dropped.
@@ -76,16 +77,13 @@ impl<S: Storage> OfflinePartition<S> {
         self.recovery_points.get(&self.partition).copied().unwrap_or_default()
     }
 
-    /// Validates and repairs the log, starting at the recovery point.
+    /// Validates and repairs the log, starting at the recovery point. It accepts missing records, so look for them first.
     pub(super) fn recover(
         &self,
         recovery_point: Offset,
         accept_corruption: bool,
         config: LogConfig,
     ) -> Result<(PartitionLog<S>, RecoveryReport), Failure> {
-        if !accept_corruption {
-            self.check_size()?;
-        }
         let log_start_offsets = self.directory.read_checkpoint(Checkpoint::LogStarts)?;
         let info = OpenInfo {
             partition: self.partition.clone(),
@@ -110,20 +108,12 @@ impl<S: Storage> OfflinePartition<S> {
         Ok(recovered)
     }
 
-    /// Fails if the log is smaller than at the node's last clean shutdown. Recovery cannot detect a missing segment,
-    /// because the gap looks like the result of compaction.
-    pub(super) fn check_size(&self) -> Result<(), Failure> {
-        if !self.directory.has_shrunk(&self.partition)? {
-            return Ok(());
-        }
-        let message = format!(
-            "{} has lost flushed records: the log is smaller than it was at the last clean shutdown",
-            self.partition
-        );
-        Err(Failure::new(Exit::Unhealthy, message).with_hint(
-            "Nothing was changed. Restore the partition from another replica or a backup, or run `ottla log \
-             repair --accept-damage` to continue with the remaining records.",
-        ))
+    /// The loss that the directory's checkpoints show. Closing the log overwrites them, and the broker then accepts it.
+    pub(super) fn find_missing_records(
+        &self,
+        verified: &VerificationReport,
+    ) -> Result<Option<MissingRecords>, Failure> {
+        Ok(ExpectedRecords::read(&self.directory)?.find_missing(&self.partition, verified))
     }
 
     /// Reads the partition's offset from one of the directory's checkpoint files.

@@ -9,6 +9,7 @@ use ottla_log::{LogConfig, Problem, RecoveryReport, Remedy, Storage, Verificatio
 use ottla_types::Offset;
 use serde::Serialize;
 
+use super::missing_records::MissingRecords;
 use super::offline::OfflinePartition;
 use super::overlay::OverlayStorage;
 use super::verify::{PartitionReport, segment_bytes};
@@ -66,8 +67,16 @@ impl OfflinePartition {
         reporter: &dyn Reporter,
     ) -> Result<RepairOutcome, Failure> {
         let verified = verify_partition(self, reporter)?;
-        if !accept_corruption && has_lost_flushed_records(&verified, self.recovery_point()) {
-            return Ok(self.corrupt_outcome(&verified, data_loss_error(self)));
+        let missing = self.find_missing_records(&verified)?;
+
+        if !accept_corruption
+            && let Err(failure) = check_no_data_loss(self, &verified, missing.as_ref())
+        {
+            let report = create_report(&self.dir, &verified, missing.as_ref());
+            return Ok(RepairOutcome::Corrupt { report, failure });
+        }
+        if let Some(missing) = missing {
+            reporter.warn(&format!("{}: {missing}.", self.partition));
         }
 
         if let Some(base) = verified.lost_from() {
@@ -132,6 +141,8 @@ impl OfflinePartition {
             return Ok(self.corrupt_outcome(&verified, failure));
         }
 
+        check_no_data_loss(self, &verified, self.find_missing_records(&verified)?.as_ref())?;
+
         // Recover from offset 0, so that every index is rebuilt from the batches, which were just verified.
         let (mut log, report) = self.recover(Offset::ZERO, false, LogConfig::default())?;
         let end = self.close(&mut log)?;
@@ -147,6 +158,7 @@ impl OfflinePartition {
 pub struct RepairPreview {
     offline: OfflinePartition<OverlayStorage>,
     verified: VerificationReport,
+    missing: Option<MissingRecords>,
 }
 
 impl RepairPreview {
@@ -154,24 +166,51 @@ impl RepairPreview {
     pub fn open(dir: &Path, reporter: &dyn Reporter) -> Result<Self, Failure> {
         let offline = OfflinePartition::open_in(OverlayStorage::default(), dir)?;
         let verified = verify_partition(&offline, reporter)?;
-        Ok(Self { offline, verified })
+        let missing = offline.find_missing_records(&verified)?;
+        Ok(Self { offline, verified, missing })
     }
 
     /// The corruption, and how a repair would deal with it.
     pub fn report(&self) -> PartitionReport {
-        PartitionReport::new(&self.offline.dir, &self.verified)
+        create_report(&self.offline.dir, &self.verified, self.missing.as_ref())
     }
 
     /// Fails if flushed records are lost, as a repair that does not accept corruption would.
     pub fn check_no_data_loss(&self) -> Result<(), Failure> {
-        if has_lost_flushed_records(&self.verified, self.offline.recovery_point()) {
-            return Err(data_loss_error(&self.offline));
-        }
-        self.offline.check_size()
+        check_no_data_loss(&self.offline, &self.verified, self.missing.as_ref())
     }
 }
 
-fn verify_partition(
+fn create_report(
+    dir: &Path,
+    verified: &VerificationReport,
+    missing: Option<&MissingRecords>,
+) -> PartitionReport {
+    let mut report = PartitionReport::new(dir, verified);
+    if let Some(missing) = missing {
+        report.add_missing_records(missing);
+    }
+    report
+}
+
+/// Every command that recovers a log must call this first, unless the operator accepts the loss.
+pub(super) fn check_no_data_loss(
+    offline: &OfflinePartition<impl Storage>,
+    verified: &VerificationReport,
+    missing: Option<&MissingRecords>,
+) -> Result<(), Failure> {
+    if has_lost_flushed_records(verified, offline.recovery_point()) {
+        return Err(data_loss_error(offline));
+    }
+    let Some(missing) = missing else { return Ok(()) };
+
+    Err(Failure::new(Exit::Unhealthy, format!("{}: {missing}", offline.partition)).with_hint(
+        "The log was not changed. Restore the partition from another replica or a backup, or run `ottla log repair \
+         --accept-damage` to continue with the remaining records.",
+    ))
+}
+
+pub(super) fn verify_partition(
     offline: &OfflinePartition<impl Storage>,
     reporter: &dyn Reporter,
 ) -> Result<VerificationReport, Failure> {

@@ -3,18 +3,21 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::sync::Arc;
 
 use ottla_log::format::{META_PROPERTIES_FILE, SNAPSHOT_SUFFIX, offset_in_name};
 use ottla_log::{
-    DirectoryError, Finding, LogDirectory, Offsets, Problem, Remedy, Storage as _,
-    StorageFile as _, VerificationReport, unclean_recovery_points, verify_unflushed,
+    Finding, Offsets, Problem, Remedy, Storage as _, StorageFile as _, VerificationReport,
+    unclean_recovery_points, verify_unflushed,
 };
 use ottla_record::batch_len;
 use ottla_record::format::PREFIX_LEN;
 use ottla_types::{Offset, TopicPartition};
 use serde::Serialize;
 
+use super::log_dir_state::LogDirState;
+use super::missing_records::MissingRecords;
 use super::overlay::OverlayStorage;
 use crate::{Exit, Failure, Reporter, Task};
 
@@ -25,27 +28,31 @@ pub fn verify_directories(
     reporter: &dyn Reporter,
 ) -> Result<Vec<PartitionReport>, Failure> {
     let storage = Arc::new(OverlayStorage::default());
+    let mut log_dirs = BTreeMap::new();
     let mut partitions = Vec::new();
-    let mut are_journals_replayed = true;
 
     for dir in dirs {
         let dir = std::path::absolute(dir)?;
         // Only a partition directory has segments of its own.
-        let partition_bytes = segment_bytes(&dir).map_err(|error| io_failure(&dir, error))?;
-        if let Some(bytes) = partition_bytes {
-            are_journals_replayed &= replay_journal_or_warn(&storage, dir.parent(), reporter);
-            partitions.push((dir, bytes));
-        } else {
-            are_journals_replayed &= replay_journal_or_warn(&storage, Some(&dir), reporter);
-            partitions.extend(find_partitions(&dir)?);
+        let found = match segment_bytes(&dir).map_err(|error| io_failure(&dir, error))? {
+            Some(bytes) => vec![(dir, bytes)],
+            None => find_partitions(&dir)?,
+        };
+
+        for (dir, bytes) in found {
+            let log_dir = log_dirs
+                .entry(dir.parent().unwrap_or(&dir).to_owned())
+                .or_insert_with_key(|path| Rc::new(LogDirState::open(&storage, path, reporter)));
+
+            partitions.push((dir, bytes, Rc::clone(log_dir)));
         }
     }
 
-    let total = partitions.iter().map(|(_, bytes)| bytes).sum();
+    let total = partitions.iter().map(|(_, bytes, _)| bytes).sum();
     let progress = reporter.start(Task::ReadBytes, total);
     let mut reports = Vec::new();
     let mut checkpoints = BTreeMap::new();
-    for (dir, _) in &partitions {
+    for (dir, _, log_dir) in &partitions {
         let mut on_progress = |read| {
             progress.advance(read as u64);
             ControlFlow::Continue(())
@@ -61,13 +68,14 @@ pub fn verify_directories(
         // too, but shows no crash.
         if let Some(point) = point
             && dir.with_file_name(META_PROPERTIES_FILE).exists()
-            && are_journals_replayed
+            && log_dir.is_journal_replayed
             && are_torn_writes(&storage, &verified, point)
                 .map_err(|error| io_failure(dir, error))?
         {
             report.corrupt = false;
         }
 
+        log_dir.report_missing_records(&verified, &mut report);
         reports.push(report);
     }
     progress.finish();
@@ -103,7 +111,9 @@ fn are_torn_writes(
     }
 
     // Only the batches before a snapshot can replace it. A gap may be lost records, or those in remote storage.
-    let unsynced_from = recovery_point.max(verified.contiguous_from.next());
+    let first_segment = verified.size.map(|size| size.first);
+    let contiguous_from = verified.gaps.last().map(|gap| gap.end).or(first_segment);
+    let unsynced_from = recovery_point.max(contiguous_from.unwrap_or_default().next());
 
     let mut others = Vec::new();
     for finding in &verified.findings {
@@ -183,35 +193,6 @@ pub(super) fn segment_bytes(dir: &Path) -> std::io::Result<Option<u64>> {
     Ok(sum)
 }
 
-/// Opens and closes the log directory, which replays the journal of a crashed node. Warns if that is not possible, and
-/// returns false if records may then be missing.
-fn replay_journal_or_warn(
-    storage: &Arc<OverlayStorage>,
-    parent: Option<&Path>,
-    reporter: &dyn Reporter,
-) -> bool {
-    let Some(parent) = parent.filter(|parent| parent.join(ottla_log::format::LOCK_FILE).exists())
-    else {
-        return false;
-    };
-
-    match LogDirectory::open(storage.clone(), parent) {
-        Ok(directory) => directory.quarantined().is_empty(),
-        Err(DirectoryError::Locked(_)) => {
-            reporter.warn(
-                "A running node is using this directory; a log that is being written or compacted may appear corrupt.",
-            );
-            true
-        }
-        Err(error) => {
-            reporter.warn(&format!(
-                "Cannot replay the journal ({error}); after a crash, records that are only in the journal appear lost."
-            ));
-            false
-        }
-    }
-}
-
 fn io_failure(dir: &Path, error: std::io::Error) -> Failure {
     let exit = match error.kind() {
         std::io::ErrorKind::NotFound => Exit::NotFound,
@@ -269,6 +250,16 @@ impl PartitionReport {
             corrupt: !findings.is_empty(),
         }
     }
+
+    pub(super) fn add_missing_records(&mut self, missing: &MissingRecords) {
+        self.corrupt = true;
+        self.findings.push(FindingRow {
+            file: missing.file_name(),
+            position: 0,
+            problem: missing.to_string(),
+            remedy: describe_remedy(Remedy::Replica),
+        });
+    }
 }
 
 impl FindingRow {
@@ -277,14 +268,16 @@ impl FindingRow {
             file: base_name(&finding.path),
             position: finding.position,
             problem: finding.problem.to_string(),
-            remedy: match finding.problem.remedy() {
-                Remedy::CutOff => "the next startup truncates it and saves the bytes in a file",
-                Remedy::Rebuild => "`ottla log index rebuild` rebuilds it from the batches",
-                Remedy::Replica => {
-                    "the records are lost on this replica; another replica may have them"
-                }
-            },
+            remedy: describe_remedy(finding.problem.remedy()),
         }
+    }
+}
+
+fn describe_remedy(remedy: Remedy) -> &'static str {
+    match remedy {
+        Remedy::CutOff => "the next startup truncates it and saves the bytes in a file",
+        Remedy::Rebuild => "`ottla log index rebuild` rebuilds it from the batches",
+        Remedy::Replica => "the records are lost on this replica; another replica may have them",
     }
 }
 

@@ -29,6 +29,7 @@ pub(crate) enum LogCommand {
     /// journal in memory, and changes no file
     ///
     /// After a crash, an incomplete last batch or an empty or zeroed new producer snapshot does not count as corruption.
+    /// A missing segment is found only if the checkpoints of a stopped node show the loss.
     Verify(verify::VerifyArgs),
     /// Repair a partition of a stopped node, as log recovery after a crash would
     ///

@@ -103,6 +103,9 @@ fn logs_with_a_missing_segment_are_kept_through_a_reboot_until_the_loss_is_accep
         }
     }
     for directory in stopped.directories() {
+        let verified = run_ottla(&["log", "verify", &directory])?;
+        ensure!(verified.code == Some(10) && verified.stdout.contains("smaller"), "{verified:?}");
+
         for command in
             [&["log", "repair"][..], &["log", "repair", "--dry-run"], &["log", "compact"]]
         {

@@ -40,6 +40,7 @@ mod hung_disk;
 mod lifecycle;
 mod listeners;
 mod log_files;
+mod log_gaps;
 mod log_sizes;
 mod many_partitions;
 mod migrate;
