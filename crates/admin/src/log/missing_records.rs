@@ -15,6 +15,7 @@ use ottla_types::{Offset, TopicPartition};
 /// What a log directory has recorded about its logs.
 pub(super) struct ExpectedRecords {
     recovery_points: Offsets,
+    log_starts: Offsets,
     /// The offsets up to which compaction or a deletion explains gaps. `None` for a copy outside a log directory.
     gap_limits: Option<Offsets>,
     sizes: LogSizes,
@@ -27,6 +28,8 @@ pub(super) enum MissingRecords {
     /// The offsets from the log end offset to the recovery point.
     Tail(Range<Offset>),
     Bytes(u64),
+    /// A crash can leave no segment too, but only the broker can tell that from a loss.
+    AllSegments,
 }
 
 impl ExpectedRecords {
@@ -42,13 +45,13 @@ impl ExpectedRecords {
         };
 
         let mut limits = recovery_points.clone();
-        for (partition, offset) in log_starts.into_iter().chain(cleaned_to) {
+        for (partition, offset) in log_starts.clone().into_iter().chain(cleaned_to) {
             let limit = limits.entry(partition).or_default();
             *limit = offset.max(*limit);
         }
 
         let gap_limits = directory.meta().is_some().then_some(limits);
-        Ok(Self { recovery_points, gap_limits, sizes: directory.read_sizes()? })
+        Ok(Self { recovery_points, log_starts, gap_limits, sizes: directory.read_sizes()? })
     }
 
     /// `None` also if the report already has lost records.
@@ -62,7 +65,10 @@ impl ExpectedRecords {
         }
 
         let recovery_point = self.recovery_points.get(partition).copied().unwrap_or_default();
-        if verified.end_offset < recovery_point {
+        let log_start = self.log_starts.get(partition).copied().unwrap_or_default();
+
+        // A crash during retention can leave no segment.
+        if verified.end_offset.max(log_start) < recovery_point {
             return Some(MissingRecords::Tail(verified.end_offset..recovery_point));
         }
 
@@ -101,6 +107,7 @@ impl MissingRecords {
             Self::Gap(offsets) => file_name(offsets.end, LOG_SUFFIX),
             Self::Tail(_) => RECOVERY_POINTS_FILE.to_owned(),
             Self::Bytes(_) => SIZES_FILE.to_owned(),
+            Self::AllSegments => format!("*{LOG_SUFFIX}"),
         }
     }
 }
@@ -119,6 +126,7 @@ impl fmt::Display for MissingRecords {
                     "the log ends at offset {start}, but it was synced up to offset {end}"
                 )
             }
+            Self::AllSegments => formatter.write_str("the directory has no segment"),
             Self::Bytes(bytes) => {
                 write!(
                     formatter,

@@ -113,6 +113,11 @@ impl<S: Storage> OfflinePartition<S> {
         &self,
         verified: &VerificationReport,
     ) -> Result<Option<MissingRecords>, Failure> {
+        // Recovery would create a segment, and the broker would take the empty log for a complete one.
+        if verified.size.is_none() {
+            return Ok(Some(MissingRecords::AllSegments));
+        }
+
         Ok(ExpectedRecords::read(&self.directory)?.find_missing(&self.partition, verified))
     }
 

@@ -205,8 +205,9 @@ pub(super) fn check_no_data_loss(
     let Some(missing) = missing else { return Ok(()) };
 
     Err(Failure::new(Exit::Unhealthy, format!("{}: {missing}", offline.partition)).with_hint(
-        "The log was not changed. Restore the partition from another replica or a backup, or run `ottla log repair \
-         --accept-damage` to continue with the remaining records.",
+        "The log was not changed. If another replica has the records, start the broker, which replicates them again. \
+         Otherwise restore a backup, or accept the loss with `ottla log repair --accept-damage`. If the partition \
+         stays offline, see the runbook for OttlaPartitionsOffline.",
     ))
 }
 

@@ -162,11 +162,17 @@ fn find_partitions(dir: &Path) -> Result<Vec<(PathBuf, u64)>, Failure> {
         let path = entry?.path();
         let name = path.as_os_str().as_encoded_bytes();
         // The broker may have removed some files of a deleted replica already.
-        if !name.ends_with(ottla_log::format::DELETE_DIR_SUFFIX.as_bytes())
-            && path.is_dir()
-            && let Some(bytes) = segment_bytes(&path)?
-        {
-            found.push((path, bytes));
+        if name.ends_with(ottla_log::format::DELETE_DIR_SUFFIX.as_bytes()) || !path.is_dir() {
+            continue;
+        }
+
+        // A partition may have lost all its segments.
+        let is_partition = TopicPartition::parse(&base_name(&path)).is_some()
+            && dir.join(META_PROPERTIES_FILE).exists();
+
+        let bytes = segment_bytes(&path)?;
+        if is_partition || bytes.is_some() {
+            found.push((path, bytes.unwrap_or(0)));
         }
     }
     found.sort();

@@ -110,6 +110,32 @@ fn missing_newest_segment_is_reported_if_it_was_flushed() -> Result<()> {
 }
 
 #[test]
+fn directory_without_segments_gets_no_empty_one() -> Result<()> {
+    let node = killed_node()?;
+    let partition = node.data_dir().join("t-0");
+
+    for path in Vec::from_iter(files_below(&partition)) {
+        std::fs::remove_file(path)?;
+    }
+
+    let result = run_ottla(&["log", "repair", &partition.display().to_string()])?;
+    check_failure("repair", &result, 10, &["has no segment"])?;
+    ensure!(read_files(&node)?.is_empty(), "the repair has created a file");
+
+    // Only a recovery point above the log start offset shows that there were records.
+    for (name, code) in [("cleaner", 0), ("recovery-point", 10), ("log-start", 0)] {
+        write_checkpoint(&node, name, 8)?;
+
+        let result = run_ottla(&["log", "verify", &node.data_dir().display().to_string()])?;
+        ensure!(
+            result.code == Some(code) && result.stdout.contains("t-0: 0"),
+            "{name}: {result:?}"
+        );
+    }
+    Ok(())
+}
+
+#[test]
 fn gap_after_a_corrupt_batch_is_not_compacted() -> Result<()> {
     let node = killed_node()?;
     let partition = remove_second_segment(&node)?;
