@@ -423,7 +423,9 @@ impl<S: Storage> LogDirectories<S> {
             self.write_checkpoints(dir_index);
         }
         for (dir_index, dir) in self.dirs.iter().enumerate() {
-            if status.is_clean(dir_index) && !self.mark_as_clean(dir_index, dir, epoch) {
+            self.store_sizes(dir_index, dir, epoch);
+
+            if status.is_clean(dir_index) && !self.mark_as_clean(dir, epoch) {
                 status.record_failure(dir_index);
             }
         }
@@ -491,14 +493,9 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// Writes a directory's log sizes and clean-shutdown marker, if the next startup can trust it. Returns false if
-    /// writing the checkpoints or the marker failed.
-    fn mark_as_clean(
-        &self,
-        dir_index: usize,
-        dir: &DataDir<S>,
-        epoch: Option<BrokerEpoch>,
-    ) -> bool {
+    /// Writes a directory's clean-shutdown marker, if the next startup can trust it. Returns false if writing the
+    /// checkpoints or the marker failed.
+    fn mark_as_clean(&self, dir: &DataDir<S>, epoch: Option<BrokerEpoch>) -> bool {
         // Logs that the metadata has not mentioned yet were never checked.
         if !self.has_metadata.load(Ordering::Acquire) || !dir.are_all_logs_accounted_for() {
             return true;
@@ -509,9 +506,6 @@ impl<S: Storage> LogDirectories<S> {
         }
         let Some(log) = dir.if_online() else { return true };
 
-        if let Err(error) = self.store_sizes(dir_index, log, epoch) {
-            tracing::warn!(dir = dir.path, %error, "failed to store the log sizes");
-        }
         if let Err(error) = log.write_clean_shutdown_marker(CleanShutdown { broker_epoch: epoch }) {
             tracing::error!(dir = dir.path, %error, "failed to write the clean-shutdown marker");
             return false;

@@ -1,33 +1,36 @@
-//! Stores the size of each log at a clean shutdown. The size is kept until the log is served again, so that a change to
-//! the log is detected even if the broker restarts once more before then.
+//! Stores the size of each log that a shutdown has closed. The size is kept until the log is served again, so that a change
+//! to the log is detected even if the broker restarts once more before then.
 
 use std::collections::BTreeSet;
 
-use ottla_log::{DirectoryError, LogDirectory, LogSize, Storage};
+use ottla_log::{LogSize, PartitionLog, Storage};
 use ottla_types::{BrokerEpoch, TopicPartition};
 
 use super::LogDirectories;
+use super::data_dir::DataDir;
 
 impl<S: Storage> LogDirectories<S> {
-    /// Stores the sizes of a directory's logs, which must be closed.
+    /// Stores the sizes of a directory's closed logs, also if another log keeps it from getting a clean-shutdown marker.
     pub(super) fn store_sizes(
         &self,
         dir_index: usize,
-        dir: &LogDirectory<S>,
+        dir: &DataDir<S>,
         epoch: Option<BrokerEpoch>,
-    ) -> Result<(), DirectoryError> {
-        let partitions = self.partitions.all().into_iter().filter(|it| it.dir_index() == dir_index);
-        let sizes = partitions.filter_map(|it| {
-            Some((it.topic_partition().clone(), it.with_log(|log| LogSize::of(log))?))
-        });
+    ) {
+        let Some(directory) = dir.if_online() else { return };
+
         // Keep the sizes of missing logs, since they may be restored.
-        let mut all_sizes = self
-            .dirs
-            .get(dir_index)
-            .map(|it| it.unclaimed.lock().sizes.clone())
-            .unwrap_or_default();
-        all_sizes.extend(sizes);
-        dir.write_sizes(epoch, all_sizes)
+        let mut sizes = dir.unclaimed.lock().sizes.clone();
+
+        for partition in self.partitions.all().iter().filter(|it| it.dir_index() == dir_index) {
+            if let Some(size) = partition.with_log(|log| size_if_closed(log)).flatten() {
+                sizes.insert(partition.topic_partition().clone(), size);
+            }
+        }
+
+        if let Err(error) = directory.write_sizes(epoch, sizes) {
+            tracing::warn!(dir = dir.path, %error, "failed to store the log sizes");
+        }
     }
 
     /// Drops all stored sizes except those of partitions that stay offline. Called before the logs in `opening` are
@@ -51,4 +54,10 @@ impl<S: Storage> LogDirectories<S> {
             }
         }
     }
+}
+
+/// A log that failed to close may have unsynced records, so a power loss can still change its size.
+fn size_if_closed<S: Storage>(log: &PartitionLog<S>) -> Option<LogSize> {
+    let is_closed = !log.is_failed() && !log.needs_closing();
+    is_closed.then(|| LogSize::of(log))
 }
