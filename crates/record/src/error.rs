@@ -95,6 +95,16 @@ pub enum BatchError {
     /// A control record cannot be parsed.
     #[error("control record: {0}")]
     Control(#[source] DecodeError),
+    /// A segment ends where a log must have further batches.
+    #[error(
+        "offsets {first} to {last} are missing: it was truncated, or a later segment was removed"
+    )]
+    Missing {
+        /// The first missing offset.
+        first: u64,
+        /// The last missing offset.
+        last: u64,
+    },
 }
 
 /// The category of a [`BatchError`], which determines the Kafka error code.
@@ -118,9 +128,11 @@ impl BatchError {
     /// The category of the error, which determines the Kafka error code.
     pub fn fault(&self) -> BatchErrorCategory {
         match self {
-            Self::Truncated { .. } | Self::Length(_) | Self::Magic(_) | Self::Crc { .. } => {
-                BatchErrorCategory::Corrupt
-            }
+            Self::Truncated { .. }
+            | Self::Length(_)
+            | Self::Magic(_)
+            | Self::Crc { .. }
+            | Self::Missing { .. } => BatchErrorCategory::Corrupt,
             Self::Legacy(_) => BatchErrorCategory::Format,
             Self::UnknownCodec(_) => BatchErrorCategory::Codec,
             Self::Timestamp(_) => BatchErrorCategory::Timestamp,

@@ -259,6 +259,14 @@ impl PartitionReport {
 
     pub(super) fn add_missing_records(&mut self, missing: &MissingRecords) {
         self.corrupt = true;
+
+        // `index rebuild` rejects such a log.
+        for finding in &mut self.findings {
+            if finding.remedy == describe_remedy(Remedy::Rebuild) {
+                finding.remedy = "restore the missing records first, or accept their loss with `ottla log repair --accept-damage`";
+            }
+        }
+
         self.findings.push(FindingRow {
             file: missing.file_name(),
             position: 0,

@@ -1,8 +1,10 @@
 //! Converts the errors that occur during recovery.
 
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 
+use ottla_record::BatchError;
 use ottla_types::Offset;
 
 use crate::error::{CorruptDetail, OpenError, ReadError};
@@ -23,6 +25,11 @@ pub(super) fn read_error(dir: &Path, error: ReadError) -> OpenError {
         ReadError::Disk(source) => disk_error(dir, source),
         other => disk_error(dir, io::Error::other(other)),
     }
+}
+
+/// `offsets` must not be empty.
+pub(super) fn missing_offsets(offsets: Range<Offset>) -> BatchError {
+    BatchError::Missing { first: offsets.start.0, last: offsets.end.0 - 1 }
 }
 
 /// A tiered log has transactions, and has lost both sources of where they began.

@@ -16,7 +16,7 @@ use crate::storage::Storage;
 
 use super::check::CheckResult;
 use super::epochs::read_epochs_before;
-use super::errors::read_error;
+use super::errors::{missing_offsets, read_error};
 use super::files::DirContents;
 use super::plan::{RecoveryPlan, RecoveryStep};
 use super::producers::{
@@ -305,7 +305,11 @@ impl<S: Storage> RecoveryPlanner<S> {
             return Ok(());
         }
         let size = self.segments[index].size();
-        let error = BatchError::Truncated { needed: 1, remaining: 0 };
+        let error = if next < base {
+            missing_offsets(next..base)
+        } else {
+            BatchError::BaseOffset(base.to_wire())
+        };
         self.handle_corruption(index, size, next, error, size, size)
     }
 
@@ -590,7 +594,7 @@ impl<S: Storage> RecoveryPlanner<S> {
 
         let segment = active.base();
         let position = active.size();
-        let source = BatchError::Truncated { needed: 1, remaining: 0 };
+        let source = missing_offsets(end..self.info.recovery_point);
         let detail = CorruptDetail::BeforeRecoveryPoint;
         Err(OpenError::Corrupt { segment, position, detail, source })
     }

@@ -50,6 +50,7 @@ fn check_loss_is_reported(node: &Node, problem: &str) -> Result<()> {
 
         let is_reported = result.stdout.contains(problem) || result.stderr.contains(problem);
         ensure!(result.code == Some(10) && is_reported, "{command}: {result:?}");
+        ensure!(!result.stdout.contains("`ottla log index rebuild`"), "{command}: {result:?}");
     }
 
     ensure!(read_files(node)? == files, "a command has changed the log");

@@ -41,6 +41,27 @@ impl StoppedCluster {
         self.brokers.iter().map(|it| it.data_dir().join("t-0").display().to_string()).collect()
     }
 
+    /// Takes a partition of another topic offline on each broker, so that later shutdowns write no clean-shutdown marker.
+    fn add_offline_partitions(&mut self) -> Result<()> {
+        self.brokers.start_all()?;
+        self.brokers[0].ottla("topic create other -r 2", "")?;
+        self.brokers[0].ottla("produce other", "record\n")?;
+        self.brokers.stop_all()?;
+
+        for broker in self.brokers.iter() {
+            std::fs::write(broker.data_dir().join("other-0/partition.metadata"), "malformed")?;
+        }
+
+        self.start_and_read_offsets()?;
+        self.brokers.stop_all()?;
+
+        for broker in self.brokers.iter() {
+            let has_marker = broker.data_dir().join(".kafka_cleanshutdown").exists();
+            ensure!(!has_marker, "no partition was offline:\n{}", broker.output_tail());
+        }
+        Ok(())
+    }
+
     fn start_and_read_offsets(&mut self) -> Result<String> {
         self.brokers.start_all()?;
         let consume = ["consume", "t", "--from-beginning", "--exit-at-end", "--format", "%o "];
@@ -78,6 +99,41 @@ fn log_restored_from_an_incomplete_backup_is_re_replicated() -> Result<()> {
     std::fs::rename(&backup, &directory)?;
     ensure!(stopped.start_and_read_offsets()? == "0 1 2 3 4 5 6 7 ");
     wait_until("the segment", TIMEOUT, || directory.join("00000000000000000002.log").exists())
+}
+
+#[test]
+fn missing_segment_is_re_replicated_although_another_partition_was_offline() -> Result<()> {
+    simulated!();
+
+    let mut stopped = StoppedCluster::new()?;
+    stopped.add_offline_partitions()?;
+
+    for (changes, name) in [(1, "00000000000000000002.log"), (2, "00000000000000000006.log")] {
+        // This broker was shut down last, so it is elected first.
+        let segment = stopped.brokers[1].data_dir().join("t-0").join(name);
+        std::fs::remove_file(&segment)?;
+
+        let offsets = stopped.start_and_read_offsets()?;
+        ensure!(offsets == "0 1 2 3 4 5 6 7 ", "without {name}: {offsets}");
+        wait_until("the segment", TIMEOUT, || segment.exists())?;
+
+        wait_until("the ISR", TIMEOUT, || {
+            let described =
+                run_json(&["-b", stopped.brokers[0].bootstrap(), "topic", "describe", "t"]);
+            described
+                .is_ok_and(|it| it.get(0).unwrap_or(&it)["partitions"][0]["isr"][1].is_number())
+        })?;
+        stopped.brokers.stop_all()?;
+
+        for (broker, expected) in stopped.brokers.iter().zip([0, changes]) {
+            let log = std::fs::read_to_string(broker.dir().join("log"))?;
+            ensure!(log.matches("the log has changed since").count() == expected, "{log}");
+        }
+    }
+
+    let log = std::fs::read_to_string(stopped.brokers[1].dir().join("log"))?;
+    ensure!(log.contains("offsets 2 to 3 are missing"), "{log}");
+    Ok(())
 }
 
 #[test]
