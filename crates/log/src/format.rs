@@ -64,7 +64,7 @@ pub const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
 pub const LOCK_FILE: &str = ".lock";
 /// Reserved space that is released when the disk is full, in each log directory; Kafka ignores it.
 pub const RESERVE_FILE: &str = "ottla-reserve";
-/// The sizes of a log directory's logs at its last clean shutdown.
+/// The sizes of a log directory's logs when a shutdown closed them.
 pub const SIZES_FILE: &str = "ottla-log-sizes";
 /// Offsets up to which each partition is known to be on disk.
 pub const RECOVERY_POINTS_FILE: &str = "recovery-point-offset-checkpoint";

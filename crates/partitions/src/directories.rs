@@ -423,11 +423,17 @@ impl<S: Storage> LogDirectories<S> {
             self.write_checkpoints(dir_index);
         }
         for (dir_index, dir) in self.dirs.iter().enumerate() {
-            self.store_sizes(dir_index, dir, epoch);
+            // Logs that the metadata has not mentioned yet were never checked.
+            if !self.has_metadata.load(Ordering::Acquire) || !dir.are_all_logs_accounted_for() {
+                status.unclean.insert(dir_index);
+            }
 
-            if status.is_clean(dir_index) && !self.mark_as_clean(dir, epoch) {
+            if status.is_clean(dir_index) && !self.mark_as_clean(dir_index, dir, epoch) {
                 status.record_failure(dir_index);
             }
+        }
+        for dir_index in &status.unclean {
+            self.store_sizes_without_marker(*dir_index, epoch);
         }
 
         let has_succeeded = |dir_index: usize, dir: &DataDir<S>| {
@@ -493,19 +499,21 @@ impl<S: Storage> LogDirectories<S> {
         }
     }
 
-    /// Writes a directory's clean-shutdown marker, if the next startup can trust it. Returns false if writing the
-    /// checkpoints or the marker failed.
-    fn mark_as_clean(&self, dir: &DataDir<S>, epoch: Option<BrokerEpoch>) -> bool {
-        // Logs that the metadata has not mentioned yet were never checked.
-        if !self.has_metadata.load(Ordering::Acquire) || !dir.are_all_logs_accounted_for() {
-            return true;
-        }
+    /// Writes the log sizes and the clean-shutdown marker of a directory whose logs are all closed. Returns false if
+    /// writing the checkpoints or the marker failed.
+    fn mark_as_clean(
+        &self,
+        dir_index: usize,
+        dir: &DataDir<S>,
+        epoch: Option<BrokerEpoch>,
+    ) -> bool {
         // The next startup trusts the checkpoints if it finds the marker, so they must have been written.
         if !dir.checkpoints.lock().last_writes_succeeded() {
             return false;
         }
         let Some(log) = dir.if_online() else { return true };
 
+        self.store_sizes(dir_index, epoch, |_| true);
         if let Err(error) = log.write_clean_shutdown_marker(CleanShutdown { broker_epoch: epoch }) {
             tracing::error!(dir = dir.path, %error, "failed to write the clean-shutdown marker");
             return false;

@@ -96,9 +96,7 @@ pub enum BatchError {
     #[error("control record: {0}")]
     Control(#[source] DecodeError),
     /// A segment ends where a log must have further batches.
-    #[error(
-        "offsets {first} to {last} are missing: it was truncated, or a later segment was removed"
-    )]
+    #[error("no segment has offsets {first} to {last}")]
     Missing {
         /// The first missing offset.
         first: u64,

@@ -128,10 +128,7 @@ impl fmt::Display for MissingRecords {
             }
             Self::AllSegments => formatter.write_str("the directory has no segment"),
             Self::Bytes(bytes) => {
-                write!(
-                    formatter,
-                    "the log is {bytes} bytes smaller than at the last clean shutdown"
-                )
+                write!(formatter, "the log is {bytes} bytes smaller than at the shutdown")
             }
         }
     }

@@ -1,5 +1,5 @@
-//! Records the size of each log at a clean shutdown. Startup after a clean shutdown reads no batches, so only this file
-//! reveals that a segment was truncated or deleted while the broker was down.
+//! Records the size of each log that a shutdown has closed. Startup reads few or no batches of such a log, so only this
+//! file reveals that a segment was truncated or deleted while the broker was down.
 //!
 //! Kafka and older Ottla releases modify logs without updating the file. It is therefore discarded if the
 //! clean-shutdown marker has a different broker epoch, and a line is ignored once its partition's recovery point or
@@ -64,7 +64,7 @@ impl SizeEntry {
 }
 
 struct SizesFile {
-    /// The broker epoch of the clean-shutdown marker that was written with this file.
+    /// The broker epoch of the clean-shutdown marker, if one was written with this file.
     epoch: Option<BrokerEpoch>,
     lines: Vec<SizeEntry>,
 }
@@ -89,7 +89,7 @@ impl SizesFile {
 }
 
 impl<S: Storage> LogDirectory<S> {
-    /// Stores the sizes of closed logs. Call it after writing the checkpoints and before writing the clean-shutdown
+    /// Stores the sizes of closed logs. Call it after writing the checkpoints and before writing any clean-shutdown
     /// marker, which must have the same broker epoch `epoch`.
     ///
     /// # Errors

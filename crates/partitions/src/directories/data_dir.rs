@@ -145,7 +145,7 @@ pub(super) struct UnclaimedLogs {
     pub(super) extra_futures: Vec<(TopicPartition, PathBuf)>,
     /// Partitions whose path exists but is not a directory.
     pub(super) unreachable: Vec<TopicPartition>,
-    /// Log sizes recorded at the clean shutdown, kept until the logs are opened.
+    /// Log sizes recorded at the shutdown, kept until the logs are opened.
     pub(super) sizes: LogSizes,
     /// Moved to [`DataDir::strays`] at startup.
     strays: BTreeSet<PathBuf>,
@@ -181,7 +181,7 @@ pub(super) struct FoundLog {
     /// Whether the log is known to have lost bytes, in which case gaps between its segments are not attributed to
     /// compaction.
     pub(super) has_shrunk: bool,
-    /// Whether the log's size differs from its size at the clean shutdown.
+    /// Whether the log's size differs from its size at the shutdown.
     pub(super) has_changed: bool,
 }
 

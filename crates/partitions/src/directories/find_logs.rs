@@ -250,7 +250,7 @@ impl<S: Storage> LogDirectories<S> {
                 partition = %found.info.partition,
                 bytes = size.bytes, expected_bytes = stored.bytes,
                 first_segment = %size.first, expected_first_segment = %stored.first,
-                "the log has changed since the clean shutdown; recovering it as after an unclean shutdown. If \
+                "the log has changed since the shutdown; recovering it as after an unclean shutdown. If \
                  the change was intended and the partition stays offline, stop the broker and run `ottla log \
                  repair --accept-damage` on its directory"
             );

@@ -2,28 +2,30 @@
 //! to the log is detected even if the broker restarts once more before then.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 
 use ottla_log::{LogSize, PartitionLog, Storage};
 use ottla_types::{BrokerEpoch, TopicPartition};
 
 use super::LogDirectories;
-use super::data_dir::DataDir;
 
 impl<S: Storage> LogDirectories<S> {
-    /// Stores the sizes of a directory's closed logs, also if another log keeps it from getting a clean-shutdown marker.
+    /// Stores the sizes of the logs in a directory for which `is_closed` returns true.
     pub(super) fn store_sizes(
         &self,
         dir_index: usize,
-        dir: &DataDir<S>,
         epoch: Option<BrokerEpoch>,
+        is_closed: fn(&PartitionLog<S>) -> bool,
     ) {
+        let Some(dir) = self.dirs.get(dir_index) else { return };
         let Some(directory) = dir.if_online() else { return };
 
         // Keep the sizes of missing logs, since they may be restored.
         let mut sizes = dir.unclaimed.lock().sizes.clone();
 
         for partition in self.partitions.all().iter().filter(|it| it.dir_index() == dir_index) {
-            if let Some(size) = partition.with_log(|log| size_if_closed(log)).flatten() {
+            let size = partition.with_log(|log| is_closed(log).then(|| LogSize::of(log)));
+            if let Some(size) = size.flatten() {
                 sizes.insert(partition.topic_partition().clone(), size);
             }
         }
@@ -31,6 +33,20 @@ impl<S: Storage> LogDirectories<S> {
         if let Err(error) = directory.write_sizes(epoch, sizes) {
             tracing::warn!(dir = dir.path, %error, "failed to store the log sizes");
         }
+    }
+
+    /// For a directory that gets no clean-shutdown marker, as when one of its partitions is offline. Call it after the
+    /// other directories have their markers, because this one may hang without that being known yet.
+    pub(super) fn store_sizes_without_marker(&self, dir_index: usize, epoch: Option<BrokerEpoch>) {
+        let is_hung = self.dirs.get(dir_index).is_some_and(|dir| dir.handle.is_hung());
+
+        // Without metadata, no log was opened, so the stored sizes are still current.
+        if is_hung || !self.has_metadata.load(Ordering::Acquire) {
+            return;
+        }
+
+        // A power loss can still change the size of a log that failed to close.
+        self.store_sizes(dir_index, epoch, |log| !log.is_failed() && !log.needs_closing());
     }
 
     /// Drops all stored sizes except those of partitions that stay offline. Called before the logs in `opening` are
@@ -54,10 +70,4 @@ impl<S: Storage> LogDirectories<S> {
             }
         }
     }
-}
-
-/// A log that failed to close may have unsynced records, so a power loss can still change its size.
-fn size_if_closed<S: Storage>(log: &PartitionLog<S>) -> Option<LogSize> {
-    let is_closed = !log.is_failed() && !log.needs_closing();
-    is_closed.then(|| LogSize::of(log))
 }

@@ -132,7 +132,7 @@ fn missing_segment_is_re_replicated_although_another_partition_was_offline() -> 
     }
 
     let log = std::fs::read_to_string(stopped.brokers[1].dir().join("log"))?;
-    ensure!(log.contains("offsets 2 to 3 are missing"), "{log}");
+    ensure!(log.contains("no segment has offsets 2 to 3"), "{log}");
     Ok(())
 }
 

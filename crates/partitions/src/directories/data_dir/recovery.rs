@@ -92,7 +92,7 @@ impl<S: Storage> DataDir<S> {
                 log
             })),
             // A power loss can leave a gap, because unsynced pages reach the disk in any order. Quarantine the batches
-            // after it. A log that has shrunk since a clean shutdown is excluded: it was synced, so its gap may be due
+            // after it. A log that has shrunk since it was closed is excluded: it was synced, so its gap may be due
             // to compaction, and it is truncated only once another replica is leader.
             Err(error)
                 if (self.lost_power || has_failed_writes.get())

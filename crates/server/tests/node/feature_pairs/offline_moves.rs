@@ -83,7 +83,7 @@ fn missing_segment_of_a_moved_log_is_reported() -> Result<()> {
     std::fs::remove_file(to.join(MIDDLE_SEGMENT))?;
 
     node.restart()?;
-    node.wait_for_log("the log has changed since the clean shutdown", 1)
+    node.wait_for_log("the log has changed since the shutdown", 1)
 }
 
 #[test]
