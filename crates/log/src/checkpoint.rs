@@ -75,10 +75,10 @@ pub(crate) fn render_offsets(offsets: &Offsets) -> String {
 /// Parses `partition.metadata`, which contains the topic id of a partition directory.
 pub(crate) fn parse_topic_id(text: &str) -> Result<TopicId, String> {
     let mut lines = text.lines();
-    match lines.next() {
-        Some("version: 0") => {}
-        other => return Err(format!("unsupported version line {other:?}")),
+    if lines.next() != Some("version: 0") {
+        return Err("the first line is not `version: 0`".to_owned());
     }
+
     let id = lines.next().and_then(|line| line.strip_prefix("topic_id: "));
     let id = id.ok_or_else(|| "missing topic_id".to_owned())?;
     id.parse().map(TopicId).map_err(|_| format!("malformed topic_id {id:?}"))

@@ -76,7 +76,10 @@ impl<S: Storage> UnrecoveredLog<S> {
         let text = storage.read_small(&path).map_err(|e| disk_error(&path, e))?;
         let text = text.filter(|text| !is_partial_metadata(text));
         let found = text.map(|text| parse_topic_id(&String::from_utf8_lossy(&text))).transpose();
-        let found = found.map_err(|reason| OpenError::Malformed { path, reason })?;
+        let found = found.map_err(|reason| OpenError::Malformed {
+            path,
+            reason: format!("{reason}; copy this file from another partition of the same topic, or from a backup"),
+        })?;
 
         match (found, info.topic_id) {
             (Some(found), Some(expected)) if found != expected => {

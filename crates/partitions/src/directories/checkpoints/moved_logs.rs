@@ -7,25 +7,28 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-use ottla_log::format::PARTITION_METADATA_FILE;
+use ottla_log::format::{PARTITION_METADATA_FILE, SNAPSHOT_SUFFIX, file_name};
+use ottla_log::storage::if_exists;
 use ottla_log::{Checkpoint, Storage};
-use ottla_types::TopicPartition;
+use ottla_types::{Offset, TopicPartition};
 
 use super::ALL;
 use crate::directories::data_dir::DataDir;
 
 impl<S: Storage> DataDir<S> {
     pub(in crate::directories) fn adopt_moved_logs(dirs: &[Self]) {
-        // After a crash, the directory's own logs may lack entries too.
-        for target in dirs.iter().filter(|dir| dir.clean || dir.is_new) {
+        for target in dirs {
             let mut arrivals = target.unlisted_logs();
+            if !target.lists_own_logs() {
+                arrivals.retain(|name| dirs.iter().any(|dir| dir.is_origin_of(name, target)));
+            }
             target.forget_entries_of_future_logs(&arrivals);
 
             for source in dirs.iter().filter(|dir| dir.path != target.path) {
                 arrivals.iter().for_each(|name| source.rename_remnant(name, target));
 
                 let moved = BTreeSet::from_iter(
-                    arrivals.extract_if(.., |name| source.has_closed_missing_log(name)),
+                    arrivals.extract_if(.., |name| source.is_origin_of(name, target)),
                 );
                 if !moved.is_empty() {
                     target.adopt_checkpoints(source, &moved);
@@ -67,6 +70,11 @@ impl<S: Storage> DataDir<S> {
         self.checkpoints.lock().get(Checkpoint::HighWatermarks, name).is_some()
     }
 
+    /// After a crash, the directory's own logs may lack entries too.
+    fn lists_own_logs(&self) -> bool {
+        self.clean || self.is_new
+    }
+
     fn unlisted_logs(&self) -> BTreeSet<TopicPartition> {
         let unclaimed = self.unclaimed.lock();
         unclaimed.partitions.keys().filter(|name| !self.has_served(name)).cloned().collect()
@@ -80,9 +88,32 @@ impl<S: Storage> DataDir<S> {
         }
     }
 
-    /// Only after a clean shutdown is it certain that the entries are not those of an earlier log.
-    fn has_closed_missing_log(&self, name: &TopicPartition) -> bool {
-        self.is_closed_cleanly(name) && !self.is_restored() && !self.unclaimed.lock().contains(name)
+    /// Whether this directory's entries are certainly those of the log in `target`, and not those of an earlier log.
+    fn is_origin_of(&self, name: &TopicPartition, target: &Self) -> bool {
+        if !self.has_served(name) || self.is_restored() || self.unclaimed.lock().contains(name) {
+            return false;
+        }
+        if self.clean && target.lists_own_logs() {
+            return true;
+        }
+
+        // Only a closed log has a stored size, and closing it wrote a producer snapshot at its recovery point.
+        let has_size = self.unclaimed.lock().sizes.contains_key(name);
+        let recovery_point = self.checkpoints.lock().get(Checkpoint::RecoveryPoints, name);
+        has_size && recovery_point.is_some_and(|offset| target.has_snapshot(name, offset))
+    }
+
+    fn has_snapshot(&self, name: &TopicPartition, offset: Offset) -> bool {
+        let Some(log) = self.if_online() else { return false };
+        let path = log.partition_path(name).join(file_name(offset, SNAPSHOT_SUFFIX));
+
+        match if_exists(log.storage().open(&path)) {
+            Ok(file) => file.is_some(),
+            Err(error) => {
+                tracing::warn!(?path, %error, "failed to check whether the log was moved");
+                false
+            }
+        }
     }
 
     /// Between file systems, `mv` copies all files and then removes the originals. If that removal was interrupted, the
@@ -112,6 +143,11 @@ impl<S: Storage> DataDir<S> {
         self.checkpoints.lock().preserved.extend(moved.clone());
 
         for which in ALL {
+            // Without it, the log is recovered as after an unclean shutdown, as it would have been in `source`.
+            if which == Checkpoint::HighWatermarks && !source.clean {
+                continue;
+            }
+
             let mut entries = Vec::from_iter(source.checkpoints.lock().preserved_entries(which));
             entries.retain(|(name, _)| {
                 moved.contains(name) && self.checkpoints.lock().get(which, name).is_none()

@@ -87,6 +87,51 @@ fn missing_segment_of_a_moved_log_is_reported() -> Result<()> {
 }
 
 #[test]
+fn moved_log_keeps_its_entries_without_clean_shutdown_markers() -> Result<()> {
+    simulated!();
+
+    for unmarked in [&[0][..], &[1], &[0, 1]] {
+        let root = TempDir::new("disks")?;
+        let (mut node, log_dirs) = move_trimmed_log(&root)?;
+
+        // The gap is like a compacted one, which must survive a power loss. It also changes the log's size.
+        std::fs::remove_file(log_dirs[1].join(MIDDLE_SEGMENT))?;
+        remove_markers_and_reboot(&log_dirs, unmarked)?;
+
+        node.restart()?;
+        let records = node.consume("t")?;
+        ensure!(records == "a\nc\n", "without the markers of {unmarked:?}: {records:?}");
+        node.wait_for_log("the log has changed since the shutdown", 1)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn log_without_its_last_snapshot_gets_no_entries_from_an_unmarked_directory() -> Result<()> {
+    simulated!();
+
+    let root = TempDir::new("disks")?;
+    let (mut node, log_dirs) = move_trimmed_log(&root)?;
+
+    // It may now be another log with the same name.
+    std::fs::remove_file(log_dirs[1].join("t-0/00000000000000000004.snapshot"))?;
+    remove_markers_and_reboot(&log_dirs, &[0, 1])?;
+
+    node.restart()?;
+    ensure!(node.consume("t")? == "deleted\na\nb\nc\n");
+    Ok(())
+}
+
+/// An offline partition leaves a directory in this state.
+fn remove_markers_and_reboot(log_dirs: &[PathBuf], indexes: &[usize]) -> Result<()> {
+    for index in indexes {
+        std::fs::remove_file(log_dirs[*index].join(".kafka_cleanshutdown"))?;
+        std::fs::write(log_dirs[*index].join("ottla-boot-id"), "earlier")?;
+    }
+    Ok(())
+}
+
+#[test]
 fn log_from_a_full_disk_keeps_its_aborts() -> Result<()> {
     simulated!();
 
@@ -105,7 +150,7 @@ fn log_from_a_full_disk_keeps_its_aborts() -> Result<()> {
     })?;
     node.stop()?;
 
-    // A shutdown on a full disk writes neither.
+    // A shutdown on a full disk writes neither. The log's stored size stays, and must not count as a marker.
     std::fs::remove_file(full.join(".kafka_cleanshutdown"))?;
     std::fs::remove_file(&matching_files(&full.join("t-0"), ".txnindex")?[0])?;
     std::fs::rename(full.join("t-0"), target.join("t-0"))?;
