@@ -78,7 +78,8 @@ impl<S: Storage> UnrecoveredLog<S> {
         let found = text.map(|text| parse_topic_id(&String::from_utf8_lossy(&text))).transpose();
         let found = found.map_err(|reason| OpenError::Malformed {
             path,
-            reason: format!("{reason}; copy this file from another partition of the same topic, or from a backup"),
+            reason: format!("{reason}; `ottla log repair` cannot restore this file, so stop the broker and copy it from a backup or \
+                 another partition of the topic"),
         })?;
 
         match (found, info.topic_id) {

@@ -120,6 +120,14 @@ impl<S: Storage> LogDirectory<S> {
         Ok(lines.into_iter().map(|line| (line.partition, line.size)).collect())
     }
 
+    /// The shutdown that stored the sizes; `None` if there are none.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn shutdown_of_sizes(&self) -> Result<Option<CleanShutdown>, DirectoryError> {
+        Ok(self.read_sizes_file()?.map(|file| CleanShutdown { broker_epoch: file.epoch }))
+    }
+
     /// Retains only the stored sizes for which `keep` returns true. The caller must remove a log's stored size before
     /// modifying that log.
     ///

@@ -127,6 +127,8 @@ pub(super) struct DataDir<S: Storage> {
     pub(super) has_unclosed_log: AtomicBool,
     /// Broker epoch in the clean-shutdown marker, if there was one.
     pub(super) previous_epoch: Option<BrokerEpoch>,
+    /// The last shutdown that has left a marker or sizes. It differs between directories if one was absent from it.
+    pub(super) last_shutdown: Option<CleanShutdown>,
     /// Whether the directory has [`RESTORED_FILE`].
     is_restored: AtomicBool,
     pub(super) unclaimed: Mutex<UnclaimedLogs>,
@@ -190,6 +192,7 @@ pub(super) struct FoundLog {
 struct PreviousRun {
     unclaimed: UnclaimedLogs,
     checkpoints: Checkpoints,
+    shutdown_of_sizes: Option<CleanShutdown>,
     /// Without it, a power loss would go unnoticed.
     boot_id: Option<Vec<u8>>,
 }
@@ -200,11 +203,12 @@ impl PreviousRun {
         let mut checkpoints = Checkpoints::read(log)?;
         let mut unclaimed = scan_logs(log, &mut checkpoints)?;
         unclaimed.sizes = log.read_sizes()?;
+        let shutdown_of_sizes = log.shutdown_of_sizes()?;
 
         let boot_id = log.storage().read_small(&log.path().join(BOOT_FILE));
         let boot_id =
             boot_id.map_err(|source| DirectoryError::Disk { path: PathBuf::from(path), source })?;
-        Ok(Self { unclaimed, checkpoints, boot_id })
+        Ok(Self { unclaimed, checkpoints, shutdown_of_sizes, boot_id })
     }
 }
 
@@ -241,7 +245,8 @@ impl<S: Storage> DataDir<S> {
                 return Err(other);
             }
         };
-        let PreviousRun { mut unclaimed, checkpoints, boot_id: stored_boot_id } = previous;
+        let PreviousRun { mut unclaimed, checkpoints, shutdown_of_sizes, boot_id: stored_boot_id } =
+            previous;
 
         let clean_marker = opened.as_ref().and_then(|opened| opened.clean_marker);
         let log = opened.map(|opened| opened.log);
@@ -269,6 +274,7 @@ impl<S: Storage> DataDir<S> {
             is_new,
             has_unclosed_log: AtomicBool::new(false),
             previous_epoch: clean_marker.and_then(|clean_marker| clean_marker.broker_epoch),
+            last_shutdown: clean_marker.or(shutdown_of_sizes),
             strays: Mutex::new(std::mem::take(&mut unclaimed.strays)),
             unclaimed: Mutex::new(unclaimed),
             checkpoints: Mutex::new(checkpoints),

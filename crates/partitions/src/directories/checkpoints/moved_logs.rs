@@ -20,7 +20,7 @@ impl<S: Storage> DataDir<S> {
         for target in dirs {
             let mut arrivals = target.unlisted_logs();
             if !target.lists_own_logs() {
-                arrivals.retain(|name| dirs.iter().any(|dir| dir.is_origin_of(name, target)));
+                arrivals.retain(|name| dirs.iter().any(|dir| dir.is_origin_of(name, target, dirs)));
             }
             target.forget_entries_of_future_logs(&arrivals);
 
@@ -28,7 +28,7 @@ impl<S: Storage> DataDir<S> {
                 arrivals.iter().for_each(|name| source.rename_remnant(name, target));
 
                 let moved = BTreeSet::from_iter(
-                    arrivals.extract_if(.., |name| source.is_origin_of(name, target)),
+                    arrivals.extract_if(.., |name| source.is_origin_of(name, target, dirs)),
                 );
                 if !moved.is_empty() {
                     target.adopt_checkpoints(source, &moved);
@@ -89,12 +89,19 @@ impl<S: Storage> DataDir<S> {
     }
 
     /// Whether this directory's entries are certainly those of the log in `target`, and not those of an earlier log.
-    fn is_origin_of(&self, name: &TopicPartition, target: &Self) -> bool {
+    fn is_origin_of(&self, name: &TopicPartition, target: &Self, dirs: &[Self]) -> bool {
         if !self.has_served(name) || self.is_restored() || self.unclaimed.lock().contains(name) {
             return false;
         }
         if self.clean && target.lists_own_logs() {
             return true;
+        }
+
+        // Without markers, an outdated directory does not count as restored.
+        let is_of_other_shutdown =
+            |dir: &Self| dir.last_shutdown.is_some() && dir.last_shutdown != self.last_shutdown;
+        if dirs.iter().any(is_of_other_shutdown) {
+            return false;
         }
 
         // Only a closed log has a stored size, and closing it wrote a producer snapshot at its recovery point.
@@ -173,8 +180,26 @@ impl<S: Storage> DataDir<S> {
         self.unclaimed.lock().sizes.extend(sizes);
 
         let all_sizes = self.unclaimed.lock().sizes.clone();
-        if let Some(Err(error)) =
-            self.if_online().map(|log| log.write_sizes(self.previous_epoch, all_sizes))
+        let epoch = self.last_shutdown.or(source.last_shutdown).and_then(|it| it.broker_epoch);
+        let Some(log) = self.if_online() else { return };
+
+        match log.write_sizes(epoch, all_sizes) {
+            // The adopted high watermark prevents a second adoption.
+            Ok(()) if source.clean => {}
+            Ok(()) => source.forget_moved_sizes(moved),
+            Err(error) => {
+                tracing::warn!(dir = self.path, %error, "failed to store the log sizes");
+                self.report_io_error(&error);
+            }
+        }
+    }
+
+    /// `ottla log repair` removes a size only from the log's own directory, so the next startup would adopt it again.
+    fn forget_moved_sizes(&self, moved: &BTreeSet<TopicPartition>) {
+        self.unclaimed.lock().sizes.retain(|name, _| !moved.contains(name));
+
+        if let Some(log) = self.if_online()
+            && let Err(error) = log.retain_sizes(|name| !moved.contains(name))
         {
             tracing::warn!(dir = self.path, %error, "failed to store the log sizes");
             self.report_io_error(&error);

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::{Node, NodeOptions, TempDir, copy_tree, matching_files, wait_until};
 
 use super::TIMEOUT;
@@ -11,6 +11,7 @@ use crate::support::running_node;
 
 const MIDDLE_SEGMENT: &str = "t-0/00000000000000000002.log";
 const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
+const SIZES: &str = "ottla-log-sizes";
 
 /// Returns the stopped node, and the directories from and to which its partition was moved. The log has three segments,
 /// and starts inside the first one.
@@ -107,18 +108,46 @@ fn moved_log_keeps_its_entries_without_clean_shutdown_markers() -> Result<()> {
 }
 
 #[test]
-fn log_without_its_last_snapshot_gets_no_entries_from_an_unmarked_directory() -> Result<()> {
+fn entries_that_may_be_of_an_earlier_log_are_not_adopted() -> Result<()> {
+    simulated!();
+
+    for is_outdated in [false, true] {
+        let root = TempDir::new("disks")?;
+        let (mut node, log_dirs) = move_trimmed_log(&root)?;
+        remove_markers_and_reboot(&log_dirs, &[0])?;
+
+        if is_outdated {
+            let sizes = std::fs::read_to_string(log_dirs[0].join(SIZES))?;
+            let entries = sizes.split_once('\n').context("no size")?.1;
+            std::fs::write(log_dirs[0].join(SIZES), format!("1 0\n{entries}"))?;
+        } else {
+            std::fs::remove_file(log_dirs[1].join("t-0/00000000000000000004.snapshot"))?;
+        }
+
+        node.restart()?;
+        ensure!(node.consume("t")? == "deleted\na\nb\nc\n", "outdated: {is_outdated}");
+    }
+    Ok(())
+}
+
+#[test]
+fn size_of_an_offline_moved_log_is_only_in_its_new_directory() -> Result<()> {
     simulated!();
 
     let root = TempDir::new("disks")?;
     let (mut node, log_dirs) = move_trimmed_log(&root)?;
-
-    // It may now be another log with the same name.
-    std::fs::remove_file(log_dirs[1].join("t-0/00000000000000000004.snapshot"))?;
-    remove_markers_and_reboot(&log_dirs, &[0, 1])?;
+    remove_markers_and_reboot(&log_dirs, &[0])?;
+    std::fs::write(log_dirs[1].join("t-0/partition.metadata"), "malformed")?;
 
     node.restart()?;
-    ensure!(node.consume("t")? == "deleted\na\nb\nc\n");
+    node.wait_for_log("the first line is not `version: 0`", 1)?;
+    node.stop()?;
+
+    // Otherwise `log repair --accept-damage` could not remove it for good.
+    let has_size = log_dirs.map(|dir| {
+        std::fs::read_to_string(dir.join(SIZES)).is_ok_and(|sizes| sizes.contains("\nt-0 "))
+    });
+    ensure!(has_size == [false, true], "{has_size:?}");
     Ok(())
 }
 
@@ -196,7 +225,7 @@ fn broker_starts_if_a_failed_disk_keeps_an_old_marker() -> Result<()> {
     let root = TempDir::new("disks")?;
     let (mut node, [_, failed]) = move_trimmed_log(&root)?;
     // It is read before the marker is removed.
-    std::fs::create_dir(failed.join("ottla-log-sizes"))?;
+    std::fs::create_dir(failed.join(SIZES))?;
 
     for _ in 0..2 {
         node.restart()?;
