@@ -245,7 +245,7 @@ pub struct FindingRow {
 impl PartitionReport {
     pub(super) fn new(dir: &Path, verified: &VerificationReport) -> Self {
         let VerificationReport { segments, batches, bytes, reserved, findings, .. } = verified;
-        Self {
+        let mut report = Self {
             partition: base_name(dir),
             segments: *segments,
             batches: *batches,
@@ -254,18 +254,17 @@ impl PartitionReport {
             findings: findings.iter().map(FindingRow::new).collect(),
             first_corrupt_offset: verified.first_corrupt_offset.map(|offset| offset.0),
             corrupt: !findings.is_empty(),
+        };
+
+        if verified.lost_from().is_some() {
+            report.replace_rebuild_remedies();
         }
+        report
     }
 
     pub(super) fn add_missing_records(&mut self, missing: &MissingRecords) {
         self.corrupt = true;
-
-        // `index rebuild` rejects such a log.
-        for finding in &mut self.findings {
-            if finding.remedy == describe_remedy(Remedy::Rebuild) {
-                finding.remedy = "restore the missing records first, or accept their loss with `ottla log repair --accept-damage`";
-            }
-        }
+        self.replace_rebuild_remedies();
 
         self.findings.push(FindingRow {
             file: missing.file_name(),
@@ -273,6 +272,15 @@ impl PartitionReport {
             problem: missing.to_string(),
             remedy: describe_remedy(Remedy::Replica),
         });
+    }
+
+    /// `index rebuild` rejects a log that has lost records.
+    fn replace_rebuild_remedies(&mut self) {
+        for finding in &mut self.findings {
+            if finding.remedy == describe_remedy(Remedy::Rebuild) {
+                finding.remedy = "restore the lost records first, or accept their loss with `ottla log repair --accept-damage`";
+            }
+        }
     }
 }
 

@@ -104,9 +104,14 @@ fn missing_newest_segment_is_reported_if_it_was_flushed() -> Result<()> {
     // This replays the journal, which may have the segment's records, and checkpoints the recovery point.
     run_ok(&["log", "repair", &node.data_dir().join("t-0").display().to_string()], "")?;
 
-    for name in ["00000000000000000006.log", "00000000000000000008.snapshot"] {
-        std::fs::remove_file(node.data_dir().join("t-0").join(name))?;
-    }
+    let partition = node.data_dir().join("t-0");
+    std::fs::remove_file(partition.join("00000000000000000006.log"))?;
+
+    // The snapshot is now beyond the log end offset, which a rebuild would otherwise repair.
+    let verified = run_ottla(&["log", "verify", &partition.display().to_string()])?;
+    ensure!(verified.stdout.contains("restore the lost records first"), "{verified:?}");
+
+    std::fs::remove_file(partition.join("00000000000000000008.snapshot"))?;
     check_loss_is_reported(&node, "ends at offset 6, but it was synced up to offset 8")
 }
 
