@@ -230,7 +230,7 @@ pub enum OpenError {
     },
     /// Records that had been flushed are corrupt. No file was changed; the partition stays offline until it is restored
     /// or the operator accepts the loss.
-    #[error("segment {segment} is corrupt at byte {position} ({detail}): {source}")]
+    #[error("{} ({detail}): {source}", describe_corruption(*.segment, *.position, .source))]
     Corrupt {
         /// The segment's base offset.
         segment: Offset,
@@ -242,6 +242,14 @@ pub enum OpenError {
         #[source]
         source: BatchError,
     },
+}
+
+fn describe_corruption(segment: Offset, position: u64, source: &BatchError) -> String {
+    if matches!(source, BatchError::Missing { .. }) {
+        format!("records are missing after segment {segment}")
+    } else {
+        format!("segment {segment} is corrupt at byte {position}")
+    }
 }
 
 impl OpenError {

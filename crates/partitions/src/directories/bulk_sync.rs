@@ -1,6 +1,6 @@
 //! Syncs many logs at once, after a crash and at a clean shutdown; see `docs/decisions/bulk-sync.md`.
 
-use ottla_log::{BulkFlush, LogDirectory, PartitionLog, Storage};
+use ottla_log::{BulkFlush, Checkpoint, LogDirectory, LogError, PartitionLog, Storage};
 use ottla_sys::threads::{self, Mutex};
 
 use super::LogDirectories;
@@ -12,7 +12,8 @@ use crate::progress::Progress;
 const CLOSE_BATCH: usize = 20_000;
 
 impl<S: Storage> LogDirectories<S> {
-    /// Makes recovered logs durable before they are served, if there are many. Otherwise the flushers do that later.
+    /// Makes recovered logs durable before they are served, if there are many, or if they need that for their first
+    /// recovery point. The flushers sync the others later.
     pub(super) fn sync_recovered<'a>(
         &self,
         logs: impl Iterator<Item = (usize, &'a mut PartitionLog<S>)>,
@@ -23,19 +24,31 @@ impl<S: Storage> LogDirectories<S> {
                 logs.push(log);
             }
         }
-        for (dir, logs) in self.dirs.iter().zip(by_dir) {
-            let unsynced = logs.iter().filter(|log| log.flushed_to() < log.end_offset()).count();
-            let Some(directory) = self.bulk_directory(dir, unsynced) else { continue };
-            let _progress = Progress::start("syncing recovered logs", unsynced);
-            let prepared =
-                logs.into_iter().filter_map(|it| Some((it.prepare_bulk_flush(directory)?, it)));
-            let prepared: Vec<_> = prepared.collect();
-            let is_synced = run(directory, prepared.iter().map(|it| &it.0));
-            for (flush, log) in prepared {
-                if let Err(error) = log.complete_bulk_flush(flush, is_synced) {
-                    tracing::error!(partition = %log.topic_partition(), %error, "failed to sync a recovered log");
-                    dir.report_io_error(&error);
+
+        for (dir, mut logs) in self.dirs.iter().zip(by_dir) {
+            self.sync_in_bulk(dir, &mut logs);
+
+            for log in logs.into_iter().filter(|log| needs_first_recovery_point(dir, log)) {
+                if let Err(error) = log.flush() {
+                    report_sync_error(dir, log, &error);
                 }
+            }
+        }
+    }
+
+    fn sync_in_bulk(&self, dir: &DataDir<S>, logs: &mut [&mut PartitionLog<S>]) {
+        let unsynced = logs.iter().filter(|log| log.flushed_to() < log.end_offset()).count();
+        let Some(directory) = self.bulk_directory(dir, unsynced) else { return };
+        let _progress = Progress::start("syncing recovered logs", unsynced);
+
+        let prepared =
+            logs.iter_mut().filter_map(|it| Some((it.prepare_bulk_flush(directory)?, it)));
+        let prepared: Vec<_> = prepared.collect();
+        let is_synced = run(directory, prepared.iter().map(|it| &it.0));
+
+        for (flush, log) in prepared {
+            if let Err(error) = log.complete_bulk_flush(flush, is_synced) {
+                report_sync_error(dir, log, &error);
             }
         }
     }
@@ -95,6 +108,18 @@ impl<S: Storage> LogDirectories<S> {
         }
         Some(log)
     }
+}
+
+/// Whether the log's first recovery point would precede a gap from compaction, which a power loss makes recovery truncate.
+fn needs_first_recovery_point<S: Storage>(dir: &DataDir<S>, log: &PartitionLog<S>) -> bool {
+    log.flushed_to() < log.end_offset()
+        && log.closed_segments().next().is_some()
+        && !dir.has_entry(Checkpoint::RecoveryPoints, log.topic_partition())
+}
+
+fn report_sync_error<S: Storage>(dir: &DataDir<S>, log: &PartitionLog<S>, error: &LogError) {
+    tracing::error!(partition = %log.topic_partition(), %error, "failed to sync a recovered log");
+    dir.report_io_error(error);
 }
 
 /// Returns whether the logs are durable.

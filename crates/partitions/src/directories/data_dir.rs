@@ -185,6 +185,8 @@ pub(super) struct FoundLog {
     pub(super) has_shrunk: bool,
     /// Whether the log's size differs from its size at the shutdown.
     pub(super) has_changed: bool,
+    /// Whether the log was put here by hand since the directory was last used, and has no checkpoint entries.
+    pub(super) is_from_other_dir: bool,
 }
 
 /// What the previous run left in a directory.
@@ -374,6 +376,10 @@ impl<S: Storage> DataDir<S> {
         }
     }
 
+    pub(super) fn has_entry(&self, which: Checkpoint, partition: &TopicPartition) -> bool {
+        self.checkpoints.lock().get(which, partition).is_some()
+    }
+
     /// Builds the [`OpenInfo`] for a partition of the previous run from the checkpoints.
     pub(super) fn build_open_info(
         &self,
@@ -437,8 +443,8 @@ impl<S: Storage> DataDir<S> {
         }
 
         let partition = &found.info.partition;
-        let is_or_was_compacted = found.info.config.compact
-            || self.checkpoints.lock().get(Checkpoint::CleanerOffsets, partition).is_some();
+        let is_or_was_compacted =
+            found.info.config.compact || self.has_entry(Checkpoint::CleanerOffsets, partition);
         let mut log = match opened {
             Ok(Some(log)) => log,
             Ok(None) => return Ok(None),

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use ottla_log::{Checkpoint, LogSize, OpenError, OpenInfo, PartitionLog, Storage, UnrecoveredLog};
 use ottla_sys::threads::{self, Mutex};
-use ottla_types::{DirectoryId, Offset};
+use ottla_types::Offset;
 
 use super::LogDirectories;
 use super::data_dir::{DataDir, FoundLog, to_open_error};
@@ -61,9 +61,7 @@ impl<S: Storage> LogDirectories<S> {
         }
 
         // A future log is known to have caught up only if the controller has accepted its directory.
-        let has_assigned_dir = assigned
-            .is_some_and(|id| id != DirectoryId::UNASSIGNED && id != DirectoryId::MIGRATING);
-        if found.future && has_assigned_dir && !is_in_assigned_dir {
+        if found.future && request.has_assigned_dir(self.node.id()) && !is_in_assigned_dir {
             tracing::error!(partition = %request.name, path = %found.path.display(), "the log is missing; only the incomplete future log of a move remains");
             if found.is_replicated {
                 if let Err(error) = dir.rename_to_stray(&request.name, &found.path) {
@@ -117,8 +115,17 @@ impl<S: Storage> LogDirectories<S> {
                     first_own_epoch: request.config.first_own_epoch(),
                     has_shrunk: false,
                     has_changed: false,
+                    is_from_other_dir: false,
                 });
             }
+        }
+
+        // With a second candidate, the assignment may name the target of an unfinished move.
+        if let [found] = candidates.as_mut_slice() {
+            let is_assigned_elsewhere =
+                request.has_assigned_dir(self.node.id()) && assigned_index != Some(found.dir_index);
+
+            found.is_from_other_dir = is_assigned_elsewhere && self.lacks_checkpoints(found);
         }
 
         // Prefer a log with records. The others, left by a deleted topic or failed creation, become `-stray` later.
@@ -128,6 +135,16 @@ impl<S: Storage> LogDirectories<S> {
             candidates.swap(0, best);
         }
         candidates.into_iter().next()
+    }
+
+    /// Whether a current log's directory has never checkpointed it.
+    fn lacks_checkpoints(&self, found: &FoundLog) -> bool {
+        let Some(dir) = self.dirs.get(found.dir_index) else { return false };
+        let name = &found.info.partition;
+
+        !found.future
+            && !dir.has_entry(Checkpoint::RecoveryPoints, name)
+            && !dir.has_entry(Checkpoint::HighWatermarks, name)
     }
 
     /// Opens the future log of an open partition, so that its move can resume.

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 
 use ottla_log::{Checkpoint, LogDirectory, OpenError, PartitionLog, Priority, Shortage, Storage};
 use ottla_metadata::{ClusterImage, ImageDelta, PartitionDelta, PartitionState};
-use ottla_types::{DirectoryId, Offset, TopicPartition};
+use ottla_types::{DirectoryId, NodeId, Offset, TopicPartition};
 
 use super::LogDirectories;
 use super::data_dir::{DataDir, FoundLog, to_open_error};
@@ -225,10 +225,7 @@ impl<S: Storage> LogDirectories<S> {
 
     /// Whether a log that was not found could be in a directory that is offline, if there is one.
     fn may_be_in_offline_dir(&self, request: &OpenRequest<'_>) -> bool {
-        let assigned = request.state.directory(self.node.id());
-        let has_assigned_dir = assigned
-            .is_some_and(|id| id != DirectoryId::UNASSIGNED && id != DirectoryId::MIGRATING);
-        if has_assigned_dir && self.assigned_dir_index(request).is_none() {
+        if request.has_assigned_dir(self.node.id()) && self.assigned_dir_index(request).is_none() {
             return true;
         }
 
@@ -251,6 +248,10 @@ impl<S: Storage> LogDirectories<S> {
             OfflineReason::Unreachable => Some(
                 "its path is a file or a dangling symbolic link; restore the directory and restart the broker",
             ),
+            // The error names the remedy for a sole replica, which depends on the file.
+            OfflineReason::Corrupt if matches!(error, OpenError::Malformed { .. }) => {
+                Some("it will be re-replicated if another replica becomes leader")
+            }
             OfflineReason::Corrupt => Some(
                 "it will be re-replicated if another replica becomes leader; otherwise stop the broker and run \
                  `ottla log repair` on its directory",
@@ -530,6 +531,12 @@ impl<S: Storage> LogDirectories<S> {
 }
 
 impl OpenRequest<'_> {
+    /// Whether the controller has recorded a directory for the replica, or that the replica is lost.
+    pub(super) fn has_assigned_dir(&self, node: NodeId) -> bool {
+        let assigned = self.state.directory(node);
+        assigned.is_some_and(|id| id != DirectoryId::UNASSIGNED && id != DirectoryId::MIGRATING)
+    }
+
     fn to_offline_partition<S: Storage>(
         &self,
         reason: OfflineReason<S>,

@@ -67,7 +67,7 @@ impl<S: Storage> DataDir<S> {
 
     /// Only the high watermark shows that. A recovery point may be from a future log, or from `ottla log`.
     fn has_served(&self, name: &TopicPartition) -> bool {
-        self.checkpoints.lock().get(Checkpoint::HighWatermarks, name).is_some()
+        self.has_entry(Checkpoint::HighWatermarks, name)
     }
 
     /// After a crash, the directory's own logs may lack entries too.

@@ -22,7 +22,8 @@ impl<S: Storage> DataDir<S> {
     ) -> Result<Option<PartitionLog<S>>, OpenError> {
         let storage =
             self.if_online().ok_or_else(|| to_open_error(self.offline_error()))?.storage();
-        let may_have_lost_writes = self.lost_power
+        let lost_power = self.may_have_lost_power_with(found);
+        let may_have_lost_writes = lost_power
             || found.has_shrunk
             || self.truncated_at_gap.lock().contains(&found.info.partition);
 
@@ -64,17 +65,7 @@ impl<S: Storage> DataDir<S> {
             log.recover_with(check).map(Some)
         };
 
-        let recovered = match self.handle.with_reserve(Priority::Housekeeping, || recover(true)) {
-            // The disk is full, so retry without quarantining the torn tail. Waiting for space may not help: retention
-            // cannot delete this partition's segments until the partition is open.
-            Err(error) if Shortage::of(&error) == Some(Shortage::Space) => {
-                recover(false).inspect(|_| {
-                    tracing::warn!(partition = %found.info.partition, "recovered on a full disk: an incomplete last write, if any, was discarded rather than \
-                         quarantined");
-                })
-            }
-            recovered => recovered,
-        };
+        let recovered = self.recover_despite_full_disk(found, recover);
 
         if let Err(error) = &recovered
             && self.is_unwritten_page(found, error, &before_empty_pages.borrow())
@@ -95,7 +86,7 @@ impl<S: Storage> DataDir<S> {
             // after it. A log that has shrunk since it was closed is excluded: it was synced, so its gap may be due
             // to compaction, and it is truncated only once another replica is leader.
             Err(error)
-                if (self.lost_power || has_failed_writes.get())
+                if (lost_power || has_failed_writes.get())
                     && !found.has_shrunk
                     && !found.info.accept_damage
                     && is_after_recovery_point(&error) =>
@@ -111,6 +102,31 @@ impl<S: Storage> DataDir<S> {
                 Err(error)
             }
         }
+    }
+
+    /// Runs `recover`, whose argument says whether to quarantine a torn tail.
+    fn recover_despite_full_disk<T>(
+        &self,
+        found: &FoundLog,
+        recover: impl Fn(bool) -> Result<T, OpenError>,
+    ) -> Result<T, OpenError> {
+        match self.handle.with_reserve(Priority::Housekeeping, || recover(true)) {
+            // Waiting for space may not help: retention cannot delete this partition's segments until it is open.
+            Err(error) if Shortage::of(&error) == Some(Shortage::Space) => {
+                recover(false).inspect(|_| {
+                    tracing::warn!(partition = %found.info.partition, "recovered on a full disk: an incomplete last write, if any, was discarded rather than \
+                         quarantined");
+                })
+            }
+            recovered => recovered,
+        }
+    }
+
+    /// Whether a power loss explains gaps in the log. This directory's is no evidence about a log from another one, whose
+    /// gaps may be from compaction. That matters only without other replicas: they restore what a truncation removes,
+    /// whereas an accepted gap could make the replicas differ.
+    fn may_have_lost_power_with(&self, found: &FoundLog) -> bool {
+        self.lost_power && (found.is_replicated || !found.is_from_other_dir)
     }
 
     /// The offset up to which the cleaner checkpoint explains gaps.
