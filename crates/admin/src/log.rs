@@ -19,6 +19,9 @@ pub use self::repair::{RepairOutcome, RepairPreview, RepairReport};
 pub use self::verify::{FindingRow, PartitionReport, verify_directories};
 use crate::{Exit, Failure};
 
+/// The name of the metadata log's directory.
+pub(crate) const METADATA_DIRECTORY: &str = "__cluster_metadata-0";
+
 impl From<DirectoryError> for Failure {
     fn from(error: DirectoryError) -> Self {
         match error {

@@ -67,7 +67,7 @@ pub use partition::{
 pub use prepare::{AppendOrigin, PreparedAppend};
 pub use producer::{Admission, ProducerView, TransactionGuard, TransactionalWrite};
 pub use read_window::{ReadBuffer, ReadBuffers};
-pub use recovery::{OpenInfo, RecoveryReport, SegmentCheck, UnrecoveredLog};
+pub use recovery::{OpenInfo, RecoveryReport, SegmentCheck, UnrecoveredLog, read_topic_id};
 pub use reserve::{Priority, Reserve};
 pub use segment_summary::SegmentSummary;
 pub use storage::{FsStorage, IndexFile, Shortage, Storage, StorageFile, delay_syncs};

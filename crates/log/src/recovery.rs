@@ -22,7 +22,7 @@ mod producers;
 mod swap;
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_types::{LeaderEpoch, Offset, TopicId};
@@ -46,6 +46,19 @@ pub(crate) use plan::{quarantine, quarantine_path};
 pub(crate) use producers::{
     ProducerRebuildArgs, rebuild_producers, replace_lost_start_snapshot, replay_segment,
 };
+
+/// Reads the topic id of a partition directory; `None` if `partition.metadata` is missing or was not written completely.
+///
+/// # Errors
+/// The file is malformed, or the disk failed.
+pub fn read_topic_id(storage: &impl Storage, dir: &Path) -> Result<Option<TopicId>, OpenError> {
+    let path = dir.join(PARTITION_METADATA_FILE);
+    let text = storage.read_small(&path).map_err(|error| disk_error(&path, error))?;
+    let Some(text) = text.filter(|text| !is_partial_metadata(text)) else { return Ok(None) };
+
+    let id = parse_topic_id(&String::from_utf8_lossy(&text));
+    id.map(Some).map_err(|reason| OpenError::Malformed { path, reason })
+}
 
 /// A log whose end has not been checked since the last shutdown; it must be recovered before use.
 #[derive(Debug)]
@@ -72,14 +85,13 @@ impl<S: Storage> UnrecoveredLog<S> {
     /// # Errors
     /// The directory belongs to another topic, or the disk failed.
     pub fn open(storage: Arc<S>, dir: PathBuf, info: OpenInfo) -> Result<Self, OpenError> {
-        let path = dir.join(PARTITION_METADATA_FILE);
-        let text = storage.read_small(&path).map_err(|e| disk_error(&path, e))?;
-        let text = text.filter(|text| !is_partial_metadata(text));
-        let found = text.map(|text| parse_topic_id(&String::from_utf8_lossy(&text))).transpose();
-        let found = found.map_err(|reason| OpenError::Malformed {
-            path,
-            reason: format!("{reason}; `ottla log repair` cannot restore this file, so stop the broker and copy it from a backup or \
-                 another partition of the topic"),
+        let found = read_topic_id(&*storage, &dir).map_err(|error| match error {
+            OpenError::Malformed { path, reason } => OpenError::Malformed {
+                path,
+                reason: format!("{reason}; `ottla log repair` cannot restore this file, so stop the broker and copy it from a backup or \
+                     another partition of the topic"),
+            },
+            other => other,
         })?;
 
         match (found, info.topic_id) {

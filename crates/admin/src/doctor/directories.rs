@@ -7,6 +7,7 @@ use ottla_config::{BrokerConfig, properties};
 
 use super::{Report, Verdict};
 use crate::diagnosis::check::LOG_DIRECTORIES as CHECK;
+use crate::log::METADATA_DIRECTORY;
 use crate::settings::joining_node_hint;
 
 /// How far in the future a file's modification time may be before the clock check fails.
@@ -164,7 +165,7 @@ fn check_meta_properties(
     };
 
     if value("version").is_none_or(|version| version == "0")
-        && !Path::new(&config.dirs.metadata_log_dir).join("__cluster_metadata-0").exists()
+        && !Path::new(&config.dirs.metadata_log_dir).join(METADATA_DIRECTORY).exists()
     {
         report.add_with_advice(
             CHECK,

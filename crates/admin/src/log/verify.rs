@@ -6,16 +6,19 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use ottla_log::format::{META_PROPERTIES_FILE, SNAPSHOT_SUFFIX, offset_in_name};
+use ottla_log::format::{
+    META_PROPERTIES_FILE, PARTITION_METADATA_FILE, SNAPSHOT_SUFFIX, offset_in_name,
+};
 use ottla_log::{
-    Finding, Offsets, Problem, Remedy, Storage as _, StorageFile as _, VerificationReport,
-    unclean_recovery_points, verify_unflushed,
+    Finding, Offsets, OpenError, Problem, Remedy, Storage as _, StorageFile as _,
+    VerificationReport, read_topic_id, unclean_recovery_points, verify_unflushed,
 };
 use ottla_record::batch_len;
 use ottla_record::format::PREFIX_LEN;
 use ottla_types::{Offset, TopicPartition};
 use serde::Serialize;
 
+use super::METADATA_DIRECTORY;
 use super::log_dir_state::LogDirState;
 use super::missing_records::MissingRecords;
 use super::overlay::OverlayStorage;
@@ -76,11 +79,41 @@ pub fn verify_directories(
         }
 
         log_dir.report_missing_records(&verified, &mut report);
+
+        // Only a flush makes the topic id durable, and a crash can precede the first one.
+        let needs_topic_id = point.is_none() && verified.batches > 0;
+        if let Some(problem) = topic_id_problem(&storage, dir, needs_topic_id)? {
+            report.add_topic_id_problem(problem);
+        }
+
         reports.push(report);
     }
     progress.finish();
 
     Ok(reports)
+}
+
+/// Why a broker would not serve the log with its `partition.metadata`.
+fn topic_id_problem(
+    storage: &OverlayStorage,
+    dir: &Path,
+    needs_topic_id: bool,
+) -> Result<Option<String>, Failure> {
+    match read_topic_id(storage, dir) {
+        Ok(None) if needs_topic_id && is_served_by_topic_id(dir) => Ok(Some(
+            "no topic id, so the next startup renames the directory to `-stray`".to_owned(),
+        )),
+        Ok(_) => Ok(None),
+        Err(OpenError::Malformed { reason, .. }) => Ok(Some(reason)),
+        Err(OpenError::Disk { path, source }) => Err(io_failure(&path, source)),
+        Err(other) => Err(io_failure(dir, std::io::Error::other(other))),
+    }
+}
+
+/// Future, stray and deleted logs are not served, and the metadata log has a fixed id.
+fn is_served_by_topic_id(dir: &Path) -> bool {
+    let name = base_name(dir);
+    TopicPartition::parse(&name).is_some() && name != METADATA_DIRECTORY
 }
 
 /// A partition's recovery point; `None` after a clean shutdown. `checkpoints` caches each log directory's checkpoint.
@@ -271,6 +304,17 @@ impl PartitionReport {
             position: 0,
             problem: missing.to_string(),
             remedy: describe_remedy(Remedy::Replica),
+        });
+    }
+
+    fn add_topic_id_problem(&mut self, problem: String) {
+        self.corrupt = true;
+
+        self.findings.push(FindingRow {
+            file: PARTITION_METADATA_FILE.to_owned(),
+            position: 0,
+            problem,
+            remedy: "copy the file from a backup or another partition of the topic",
         });
     }
 

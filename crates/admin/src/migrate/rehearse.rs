@@ -13,10 +13,9 @@ use ottla_metadata::features::check_supported;
 use ottla_record::{Batch, DecompressLimits, Record};
 use serde::Serialize;
 
-use crate::log::{list_files, walk_segment};
+use crate::log::{METADATA_DIRECTORY, list_files, walk_segment};
 use crate::{Exit, Failure, Reporter, Task};
 
-const METADATA_DIRECTORY: &str = "__cluster_metadata-0";
 /// The position of the message format version, in batches of every format.
 const MAGIC_POSITION: usize = 16;
 

@@ -25,8 +25,8 @@ use crate::terminal::Terminal;
 pub(crate) enum LogCommand {
     /// Dump .log, .index, .timeindex and .txnindex files, and check the CRC of each record batch
     Dump(DumpArgs),
-    /// Check the record batches, indexes and producer snapshots of partitions for corruption; replays a crashed node's
-    /// journal in memory, and changes no file
+    /// Check the record batches, indexes, producer snapshots and topic ids of partitions for corruption; replays
+    /// a crashed node's journal in memory, and changes no file
     ///
     /// After a crash, an incomplete last batch or an empty or zeroed new producer snapshot does not count as corruption.
     /// A missing segment is found only if the checkpoints of a stopped node show the loss.

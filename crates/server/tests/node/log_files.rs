@@ -157,6 +157,37 @@ fn torn_tail_after_a_crash_is_no_corruption() -> Result<()> {
 }
 
 #[test]
+fn verify_reports_a_topic_id_with_which_the_log_would_not_be_served() -> Result<()> {
+    let mut node = running_node(NodeOptions::default())?;
+    node.create_topic("t", 1)?;
+    node.ottla("produce t", "a\n")?;
+    node.stop()?;
+
+    let log_dir = node.data_dir().display().to_string();
+    let verify = || run_ottla(&["log", "verify", &log_dir]);
+    let file = node.data_dir().join("t-0/partition.metadata");
+    let intact = std::fs::read_to_string(&file)?;
+
+    for (content, problem) in
+        [("version: 0\ntopic_id: not an id of 22 letters", "malformed"), ("", "no topic id")]
+    {
+        std::fs::write(&file, content)?;
+        let result = verify()?;
+
+        check_failure(problem, &result, 10, &["1 of 2 partitions is corrupt"])?;
+        ensure!(result.stdout.contains(problem), "{result:?}");
+    }
+
+    // A crash can leave a new log without the file.
+    std::fs::remove_file(node.data_dir().join(".kafka_cleanshutdown"))?;
+    ensure!(verify()?.code == Some(0));
+
+    std::fs::write(&file, intact.replace('\n', "\r\n"))?;
+    ensure!(verify()?.code == Some(0));
+    Ok(())
+}
+
+#[test]
 fn torn_tail_is_repaired_but_corruption_is_not() -> Result<()> {
     let mut node = node_with_records(NodeOptions::default())?;
     let before = consume_all(&node)?;
