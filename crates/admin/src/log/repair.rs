@@ -12,7 +12,7 @@ use serde::Serialize;
 use super::missing_records::MissingRecords;
 use super::offline::OfflinePartition;
 use super::overlay::OverlayStorage;
-use super::verify::{PartitionReport, segment_bytes};
+use super::verify::{PartitionReport, find_topic_id_problem, segment_bytes};
 use crate::{Exit, Failure, Reporter, Task};
 
 /// How a repair has ended, if the log could be verified.
@@ -159,6 +159,7 @@ pub struct RepairPreview {
     offline: OfflinePartition<OverlayStorage>,
     verified: VerificationReport,
     missing: Option<MissingRecords>,
+    topic_id_problem: Option<String>,
 }
 
 impl RepairPreview {
@@ -167,12 +168,19 @@ impl RepairPreview {
         let offline = OfflinePartition::open_in(OverlayStorage::default(), dir)?;
         let verified = verify_partition(&offline, reporter)?;
         let missing = offline.find_missing_records(&verified)?;
-        Ok(Self { offline, verified, missing })
+        let topic_id_problem =
+            find_topic_id_problem(offline.storage(), &offline.dir, offline.recovery_point())?;
+
+        Ok(Self { offline, verified, missing, topic_id_problem })
     }
 
     /// The corruption, and how a repair would deal with it.
     pub fn report(&self) -> PartitionReport {
-        create_report(&self.offline.dir, &self.verified, self.missing.as_ref())
+        let mut report = create_report(&self.offline.dir, &self.verified, self.missing.as_ref());
+        if let Some(problem) = &self.topic_id_problem {
+            report.add_topic_id_problem(problem.clone());
+        }
+        report
     }
 
     /// Fails if flushed records are lost, as a repair that does not accept corruption would.

@@ -80,9 +80,8 @@ pub fn verify_directories(
 
         log_dir.report_missing_records(&verified, &mut report);
 
-        // Only a flush makes the topic id durable, and a crash can precede the first one.
-        let needs_topic_id = point.is_none() && verified.batches > 0;
-        if let Some(problem) = topic_id_problem(&storage, dir, needs_topic_id)? {
+        let flushed_to = point.unwrap_or(verified.end_offset);
+        if let Some(problem) = find_topic_id_problem(&storage, dir, flushed_to)? {
             report.add_topic_id_problem(problem);
         }
 
@@ -94,26 +93,27 @@ pub fn verify_directories(
 }
 
 /// Why a broker would not serve the log with its `partition.metadata`.
-fn topic_id_problem(
+pub(super) fn find_topic_id_problem(
     storage: &OverlayStorage,
     dir: &Path,
-    needs_topic_id: bool,
+    flushed_to: Offset,
 ) -> Result<Option<String>, Failure> {
+    // Future, stray and deleted logs are not served, and the metadata log has a fixed id.
+    let name = base_name(dir);
+    if TopicPartition::parse(&name).is_none() || name == METADATA_DIRECTORY {
+        return Ok(None);
+    }
+
     match read_topic_id(storage, dir) {
-        Ok(None) if needs_topic_id && is_served_by_topic_id(dir) => Ok(Some(
+        // The file is durable only after the log's first flush.
+        Ok(None) if flushed_to > Offset::ZERO => Ok(Some(
             "no topic id, so the next startup renames the directory to `-stray`".to_owned(),
         )),
         Ok(_) => Ok(None),
         Err(OpenError::Malformed { reason, .. }) => Ok(Some(reason)),
         Err(OpenError::Disk { path, source }) => Err(io_failure(&path, source)),
-        Err(other) => Err(io_failure(dir, std::io::Error::other(other))),
+        Err(other) => Err(other.into()),
     }
-}
-
-/// Future, stray and deleted logs are not served, and the metadata log has a fixed id.
-fn is_served_by_topic_id(dir: &Path) -> bool {
-    let name = base_name(dir);
-    TopicPartition::parse(&name).is_some() && name != METADATA_DIRECTORY
 }
 
 /// A partition's recovery point; `None` after a clean shutdown. `checkpoints` caches each log directory's checkpoint.
@@ -307,14 +307,14 @@ impl PartitionReport {
         });
     }
 
-    fn add_topic_id_problem(&mut self, problem: String) {
+    pub(super) fn add_topic_id_problem(&mut self, problem: String) {
         self.corrupt = true;
 
         self.findings.push(FindingRow {
             file: PARTITION_METADATA_FILE.to_owned(),
             position: 0,
             problem,
-            remedy: "copy the file from a backup or another partition of the topic",
+            remedy: "no repair restores it; copy it from a backup or another partition of the topic",
         });
     }
 

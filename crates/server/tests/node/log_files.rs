@@ -178,11 +178,21 @@ fn verify_reports_a_topic_id_with_which_the_log_would_not_be_served() -> Result<
         ensure!(result.stdout.contains(problem), "{result:?}");
     }
 
-    // A crash can leave a new log without the file.
+    let preview = run_ottla(&["log", "repair", "--dry-run", &partition_dir(&node).1])?;
+    ensure!(preview.stdout.contains("no topic id"), "{preview:?}");
+
+    // A crash can leave a log without the file, but only before it has a recovery point.
     std::fs::remove_file(node.data_dir().join(".kafka_cleanshutdown"))?;
+    ensure!(verify()?.code == Some(10));
+
+    std::fs::remove_file(node.data_dir().join("recovery-point-offset-checkpoint"))?;
     ensure!(verify()?.code == Some(0));
 
     std::fs::write(&file, intact.replace('\n', "\r\n"))?;
+    ensure!(verify()?.code == Some(0));
+
+    std::fs::write(&file, "malformed")?;
+    std::fs::rename(partition_dir(&node).0, node.data_dir().join("t-0.0123-stray"))?;
     ensure!(verify()?.code == Some(0));
     Ok(())
 }
