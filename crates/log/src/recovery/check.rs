@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_record::format::PREFIX_LEN;
-use ottla_record::{BatchError, batch_len};
+use ottla_record::{BatchError, BatchHeader, batch_len};
 use ottla_types::Offset;
 
 use super::disk_error;
@@ -43,6 +43,8 @@ pub(crate) struct CheckResult {
     pub(super) has_producers: bool,
     /// Whether any complete batch is a transaction marker.
     pub(super) has_markers: bool,
+    /// See [`SegmentCheck::shows_compaction`].
+    shows_compaction: bool,
     pub(super) was_empty: EmptyIndexes,
     /// End of the last complete batch in the file.
     pub(super) position: u64,
@@ -93,6 +95,12 @@ impl<S: Storage> SegmentCheck<S> {
     /// segment may then have gaps after the recovery point, as after a power loss.
     pub fn has_failed_writes(&self) -> bool {
         self.has_failed_writes
+    }
+
+    /// Whether the segment's valid batches lack offsets after the recovery point. No lost write leaves that, so the log was
+    /// compacted further than its checkpoint shows, or was copied from a compacted one.
+    pub fn shows_compaction(&self) -> bool {
+        matches!(&self.outcome, Some(Ok(checked)) if checked.shows_compaction)
     }
 
     /// The offsets of the segment's valid batches, if the next batch has only zeros in one of its pages. A page reads like
@@ -153,11 +161,13 @@ impl<S: Storage> SegmentCheck<S> {
         let mut epochs: Vec<EpochBoundary> = Vec::new();
         let mut has_producers = false;
         let mut has_markers = false;
+        let mut shows_compaction = false;
         let mut first_unsynced = None;
 
         let corruption = loop {
             let position = walk.position();
-            let previous_end = (position > 0).then(|| walk.next_offset());
+            let expected_offset = walk.next_offset();
+            let previous_end = (position > 0).then_some(expected_offset);
             let header = match walk.next()? {
                 Some(Ok(header)) => walk.with_corrected_max_timestamp(header),
                 Some(Err(error)) => break Some(error),
@@ -167,6 +177,9 @@ impl<S: Storage> SegmentCheck<S> {
             segment.index_batch(&header, header.total_len() as u64, self.index_interval);
             has_producers |= header.producer_id.is_some();
             has_markers |= header.producer_id.is_some() && header.attributes.is_control();
+            shows_compaction |= self
+                .unsynced_from
+                .is_some_and(|from| skips_offsets(&header, expected_offset, from));
 
             if self.unsynced_from.is_some_and(|from| from < header.next_offset()) {
                 first_unsynced.get_or_insert((position, header.base_offset));
@@ -189,6 +202,7 @@ impl<S: Storage> SegmentCheck<S> {
             epochs,
             has_producers,
             has_markers,
+            shows_compaction,
             was_empty,
             position,
             next,
@@ -199,6 +213,14 @@ impl<S: Storage> SegmentCheck<S> {
             first_unsynced,
         })
     }
+}
+
+/// Whether offsets at or after `from` are missing in the batch, or between `expected_offset` and the batch.
+fn skips_offsets(header: &BatchHeader, expected_offset: Offset, from: Offset) -> bool {
+    let follows_gap = expected_offset.max(from) < header.base_offset;
+    let lacks_records = header.record_count <= header.last_offset_delta;
+
+    follows_gap || (lacks_records && from <= header.base_offset)
 }
 
 /// Whether the batch at `position` and `offset` has only zeros in one page of a file of `len` bytes.

@@ -1,6 +1,6 @@
 //! Syncs many logs at once, after a crash and at a clean shutdown; see `docs/decisions/bulk-sync.md`.
 
-use ottla_log::{BulkFlush, Checkpoint, LogDirectory, LogError, PartitionLog, Storage};
+use ottla_log::{BulkFlush, LogDirectory, LogError, PartitionLog, Priority, Storage};
 use ottla_sys::threads::{self, Mutex};
 
 use super::LogDirectories;
@@ -12,8 +12,8 @@ use crate::progress::Progress;
 const CLOSE_BATCH: usize = 20_000;
 
 impl<S: Storage> LogDirectories<S> {
-    /// Makes recovered logs durable before they are served, if there are many, or if they need that for their first
-    /// recovery point. The flushers sync the others later.
+    /// Makes recovered logs durable before they are served, if there are many, or if they may have gaps from
+    /// compaction. The flushers sync the others later.
     pub(super) fn sync_recovered<'a>(
         &self,
         logs: impl Iterator<Item = (usize, &'a mut PartitionLog<S>)>,
@@ -28,11 +28,7 @@ impl<S: Storage> LogDirectories<S> {
         for (dir, mut logs) in self.dirs.iter().zip(by_dir) {
             self.sync_in_bulk(dir, &mut logs);
 
-            for log in logs.into_iter().filter(|log| needs_first_recovery_point(dir, log)) {
-                if let Err(error) = log.flush() {
-                    report_sync_error(dir, log, &error);
-                }
-            }
+            sync_possible_gaps(dir, logs);
         }
     }
 
@@ -110,11 +106,21 @@ impl<S: Storage> LogDirectories<S> {
     }
 }
 
-/// Whether the log's first recovery point would precede a gap from compaction, which a power loss makes recovery truncate.
-fn needs_first_recovery_point<S: Storage>(dir: &DataDir<S>, log: &PartitionLog<S>) -> bool {
-    log.flushed_to() < log.end_offset()
-        && log.closed_segments().next().is_some()
-        && !dir.has_entry(Checkpoint::RecoveryPoints, log.topic_partition())
+/// Syncs the compacted logs that have rolled since their checkpointed recovery point, so that a new one can cover their gaps.
+/// After a power loss, recovery would truncate them at those gaps.
+fn sync_possible_gaps<S: Storage>(dir: &DataDir<S>, mut logs: Vec<&mut PartitionLog<S>>) {
+    logs.retain(|log| log.config().compact && log.flushed_to() < log.active_segment_base());
+    let progress = Progress::start("syncing compacted logs", logs.len());
+
+    for log in logs.into_iter().take_while(|_| !dir.is_offline()) {
+        let flush = || dir.handle.running_syncs().track(|| log.flush());
+        let flushed = dir.handle.with_reserve(Priority::Housekeeping, flush);
+
+        progress.advance_with(flushed.is_ok());
+        if let Err(error) = flushed {
+            report_sync_error(dir, log, &error);
+        }
+    }
 }
 
 fn report_sync_error<S: Storage>(dir: &DataDir<S>, log: &PartitionLog<S>, error: &LogError) {

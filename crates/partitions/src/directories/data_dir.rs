@@ -185,8 +185,9 @@ pub(super) struct FoundLog {
     pub(super) has_shrunk: bool,
     /// Whether the log's size differs from its size at the shutdown.
     pub(super) has_changed: bool,
-    /// Whether the log was put here by hand since the directory was last used, and has no checkpoint entries.
-    pub(super) is_from_other_dir: bool,
+    /// Whether the log is the only copy of its records, and was compacted beyond its checkpointed recovery point. A power
+    /// loss is then not taken for the cause of its gaps.
+    pub(super) keeps_gaps: bool,
 }
 
 /// What the previous run left in a directory.

@@ -115,17 +115,9 @@ impl<S: Storage> LogDirectories<S> {
                     first_own_epoch: request.config.first_own_epoch(),
                     has_shrunk: false,
                     has_changed: false,
-                    is_from_other_dir: false,
+                    keeps_gaps: false,
                 });
             }
-        }
-
-        // With a second candidate, the assignment may name the target of an unfinished move.
-        if let [found] = candidates.as_mut_slice() {
-            let is_assigned_elsewhere =
-                request.has_assigned_dir(self.node.id()) && assigned_index != Some(found.dir_index);
-
-            found.is_from_other_dir = is_assigned_elsewhere && self.lacks_checkpoints(found);
         }
 
         // Prefer a log with records. The others, left by a deleted topic or failed creation, become `-stray` later.
@@ -135,16 +127,6 @@ impl<S: Storage> LogDirectories<S> {
             candidates.swap(0, best);
         }
         candidates.into_iter().next()
-    }
-
-    /// Whether a current log's directory has never checkpointed it.
-    fn lacks_checkpoints(&self, found: &FoundLog) -> bool {
-        let Some(dir) = self.dirs.get(found.dir_index) else { return false };
-        let name = &found.info.partition;
-
-        !found.future
-            && !dir.has_entry(Checkpoint::RecoveryPoints, name)
-            && !dir.has_entry(Checkpoint::HighWatermarks, name)
     }
 
     /// Opens the future log of an open partition, so that its move can resume.

@@ -382,9 +382,13 @@ impl<S: Storage> LogDirectories<S> {
             return false;
         }
 
-        // Without a recovery point, recovery would take the gaps of a compacted log for lost writes.
-        let has_closed_segments = partition.with_log(|log| log.closed_segments().next().is_some());
-        has_closed_segments != Some(true) || self.ensure_recovery_point(partition, Offset::ZERO)
+        // Without a recovery point after them, recovery would take the gaps of a compacted log for lost writes.
+        let needed = partition.with_log(|log| {
+            let last_gap_end =
+                if log.config().compact { log.active_segment_base() } else { Offset::ZERO };
+            log.closed_segments().next().map(|_| last_gap_end.min(log.recovery_point()))
+        });
+        needed.flatten().is_none_or(|offset| self.ensure_recovery_point(partition, offset))
     }
 
     pub(super) fn stop_preserving_checkpoints(&self, name: &TopicPartition) {

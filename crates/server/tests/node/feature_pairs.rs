@@ -12,6 +12,7 @@ mod power_loss;
 mod quorum;
 mod remote_deletion;
 mod replication;
+mod rescued_logs;
 mod restored_schemas;
 mod rollbacks;
 mod saturated_disk;

@@ -4,13 +4,22 @@ use std::cell::{Cell, RefCell};
 use std::ops::Range;
 
 use ottla_log::{
-    Checkpoint, CorruptDetail, OpenError, OpenInfo, PartitionLog, Priority, RecoveryReport,
-    SegmentCheck, Shortage, Storage, UnrecoveredLog,
+    Checkpoint, CorruptDetail, NO_OWN_EPOCH, OpenError, OpenInfo, PartitionLog, Priority,
+    RecoveryReport, SegmentCheck, Shortage, Storage, UnrecoveredLog,
 };
+use ottla_record::BatchError;
 use ottla_sys::threads::{self, Mutex};
 use ottla_types::Offset;
 
 use super::{DataDir, FoundLog, to_open_error};
+
+/// What a failed recovery has seen in the segments that it checked.
+#[derive(Clone, Copy)]
+struct Evidence {
+    has_failed_writes: bool,
+    /// See [`SegmentCheck::shows_compaction`].
+    shows_compaction: bool,
+}
 
 impl<S: Storage> DataDir<S> {
     /// Opens a partition's log, checking its segments on up to `threads` threads. Returns `None` if the directory has
@@ -22,10 +31,10 @@ impl<S: Storage> DataDir<S> {
     ) -> Result<Option<PartitionLog<S>>, OpenError> {
         let storage =
             self.if_online().ok_or_else(|| to_open_error(self.offline_error()))?.storage();
-        let lost_power = self.may_have_lost_power_with(found);
-        let may_have_lost_writes = lost_power
+        let may_have_lost_writes = self.lost_power
             || found.has_shrunk
             || self.truncated_at_gap.lock().contains(&found.info.partition);
+        let rejects_gaps = may_have_lost_writes && !found.keeps_gaps;
 
         let compacted_to = self.compacted_to(found);
         let checkpointed =
@@ -38,12 +47,16 @@ impl<S: Storage> DataDir<S> {
             self.mark_failed_writes();
         };
 
+        let shows_compaction = Cell::new(false);
         let before_empty_pages = RefCell::new(Vec::new());
         let check = |checks: &mut [SegmentCheck<S>]| {
             check_segments(checks, threads);
             before_empty_pages
                 .borrow_mut()
                 .extend(checks.iter().filter_map(SegmentCheck::offsets_before_empty_page));
+            if checks.iter().any(SegmentCheck::shows_compaction) {
+                shows_compaction.set(true);
+            }
             if checks.iter().any(SegmentCheck::has_failed_writes) {
                 record_failed_writes();
             }
@@ -60,7 +73,7 @@ impl<S: Storage> DataDir<S> {
             let log = log.first_own_epoch(found.first_own_epoch);
             // Replication restores what an automatic repair truncates, but not the aborts of remote records.
             let log = log.checkpointed_at(checkpointed).accepting_unknown_transactions(false);
-            let log = if may_have_lost_writes { log.after_power_loss() } else { log };
+            let log = if rejects_gaps { log.after_power_loss() } else { log };
             let log = if quarantines_torn_tail { log } else { log.discarding_torn_tail() };
             log.recover_with(check).map(Some)
         };
@@ -77,31 +90,70 @@ impl<S: Storage> DataDir<S> {
             self.truncated_at_gap.lock().insert(found.info.partition.clone());
         }
 
-        match recovered {
-            Ok(recovered) => Ok(recovered.map(|(log, report)| {
-                log_recovery_report(&log, &report, &found.info);
-                log
-            })),
-            // A power loss can leave a gap, because unsynced pages reach the disk in any order. Quarantine the batches
-            // after it. A log that has shrunk since it was closed is excluded: it was synced, so its gap may be due
-            // to compaction, and it is truncated only once another replica is leader.
-            Err(error)
-                if (lost_power || has_failed_writes.get())
-                    && !found.has_shrunk
-                    && !found.info.accept_damage
-                    && is_after_recovery_point(&error) =>
-            {
-                let mut found = found.clone();
-                found.info.accept_damage = true;
-                tracing::warn!(partition = %found.info.partition, %error, "the log has a gap after its recovery point following a power loss or a failed write; truncating at the gap");
-                self.truncated_at_gap.lock().insert(found.info.partition.clone());
-                self.recover(&found, threads)
+        let error = match recovered {
+            Ok(recovered) => {
+                return Ok(recovered.map(|(log, report)| {
+                    log_recovery_report(&log, &report, &found.info);
+                    log
+                }));
             }
-            Err(error) => {
-                self.report_io_error(&error);
-                Err(error)
+            Err(error) => error,
+        };
+
+        let evidence = Evidence {
+            has_failed_writes: has_failed_writes.get(),
+            shows_compaction: shows_compaction.get(),
+        };
+        let Some(retry) = self.plan_retry(found, &error, evidence) else {
+            self.report_io_error(&error);
+            return Err(error);
+        };
+        self.recover(&retry, threads)
+    }
+
+    /// How to recover a log again after `error`; `None` if it stays offline. Each retry sets `keeps_gaps` or
+    /// `accept_damage`, so there are at most two.
+    fn plan_retry(
+        &self,
+        found: &FoundLog,
+        error: &OpenError,
+        evidence: Evidence,
+    ) -> Option<FoundLog> {
+        let partition = &found.info.partition;
+
+        // A log that has shrunk since it was closed was synced, so its gap may be due to compaction. It is truncated only
+        // once another replica is leader.
+        if found.has_shrunk || found.info.accept_damage || !is_after_recovery_point(error) {
+            return None;
+        }
+
+        // With a leader or a mirror's source, the truncated records come back, whereas an accepted gap may be a lost write.
+        let is_only_copy = !found.is_replicated && found.first_own_epoch != NO_OWN_EPOCH;
+        let mut retry = found.clone();
+        retry.keeps_gaps |= is_only_copy && evidence.shows_compaction;
+
+        if retry.keeps_gaps && is_gap_between_segments(error) {
+            if !found.info.config.compact {
+                tracing::warn!(%partition, "the log was compacted beyond its checkpoints; to accept its gaps, add `compact` to the topic's \
+                     cleanup.policy and restart the broker");
+                return None;
+            }
+            if self.lost_power && !found.keeps_gaps && !evidence.has_failed_writes {
+                tracing::warn!(%partition, %error, "the log was compacted beyond its checkpoints; attributing its gaps to that, although a power \
+                     loss can leave gaps too");
+                return Some(retry);
             }
         }
+
+        if !self.lost_power && !evidence.has_failed_writes {
+            return None;
+        }
+
+        // A power loss can leave a gap, because unsynced pages reach the disk in any order. Quarantine the batches after it.
+        tracing::warn!(%partition, %error, "the log has a gap after its recovery point following a power loss or a failed write; truncating at the gap");
+        self.truncated_at_gap.lock().insert(partition.clone());
+        retry.info.accept_damage = true;
+        Some(retry)
     }
 
     /// Runs `recover`, whose argument says whether to quarantine a torn tail.
@@ -120,13 +172,6 @@ impl<S: Storage> DataDir<S> {
             }
             recovered => recovered,
         }
-    }
-
-    /// Whether a power loss explains gaps in the log. This directory's is no evidence about a log from another one, whose
-    /// gaps may be from compaction. That matters only without other replicas: they restore what a truncation removes,
-    /// whereas an accepted gap could make the replicas differ.
-    fn may_have_lost_power_with(&self, found: &FoundLog) -> bool {
-        self.lost_power && (found.is_replicated || !found.is_from_other_dir)
     }
 
     /// The offset up to which the cleaner checkpoint explains gaps.
@@ -165,6 +210,10 @@ impl<S: Storage> DataDir<S> {
 
 fn is_after_recovery_point(error: &OpenError) -> bool {
     matches!(error, OpenError::Corrupt { detail, .. } if *detail != CorruptDetail::BeforeRecoveryPoint)
+}
+
+fn is_gap_between_segments(error: &OpenError) -> bool {
+    matches!(error, OpenError::Corrupt { source: BatchError::Missing { .. }, .. })
 }
 
 /// Checks segments on several threads; usually there is only one segment.

@@ -1,6 +1,6 @@
 //! Partition directories that an operator moves between the log directories of a stopped broker.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::{Node, NodeOptions, TempDir, copy_tree, matching_files, wait_until};
@@ -201,76 +201,6 @@ fn log_without_a_recovery_point_gets_one_before_it_is_served() -> Result<()> {
     node.kill9()?;
 
     ensure!(std::fs::read_to_string(to.join(RECOVERY_POINTS))?.contains("t 0 4"));
-    Ok(())
-}
-
-/// Returns the stopped node and its only log directory, which has lost power. The log in it is from a removed disk, and has a
-/// gap like one from compaction.
-fn rescue_log_with_gap(root: &TempDir, policy: &str) -> Result<(Node, PathBuf)> {
-    let (mut node, [kept, removed]) = move_trimmed_log(root)?;
-    node.set_property("log.cleaner.min.compaction.lag.ms", "3600000")?;
-    node.set_property("log.cleanup.policy", policy)?;
-
-    // The controller learns the directory, and the other one drops its entries.
-    node.restart()?;
-    let directory_id = directory_id(&removed)?;
-    wait_until("the assignment", TIMEOUT, || {
-        let dump = format!("metadata dump {}", kept.join("__cluster_metadata-0").display());
-        node.ottla(&dump, "").is_ok_and(|dump| {
-            dump.lines()
-                .any(|line| line.contains("PartitionChange") && line.contains(&directory_id))
-        })
-    })?;
-    node.stop()?;
-
-    std::fs::rename(removed.join("t-0"), kept.join("t-0"))?;
-    std::fs::remove_file(kept.join(MIDDLE_SEGMENT))?;
-    node.set_property("log.dirs", &kept.display().to_string())?;
-    remove_markers_and_reboot(std::slice::from_ref(&kept), &[0])?;
-    Ok((node, kept))
-}
-
-fn directory_id(log_dir: &Path) -> Result<String> {
-    let properties = std::fs::read_to_string(log_dir.join("meta.properties"))?;
-    let id = properties.lines().find_map(|line| line.strip_prefix("directory.id="));
-
-    Ok(id.context("no directory id")?.to_owned())
-}
-
-#[test]
-fn compacted_log_from_a_removed_disk_survives_power_losses() -> Result<()> {
-    simulated!();
-
-    let root = TempDir::new("disks")?;
-    let (mut node, log_dir) = rescue_log_with_gap(&root, "compact")?;
-
-    // The second one precedes the first periodic checkpoint.
-    for power_loss in 1..=2 {
-        node.restart()?;
-        let records = node.consume("t")?;
-        ensure!(records.ends_with("a\nc\n"), "after power loss {power_loss}: {records:?}");
-
-        node.kill9()?;
-        std::fs::write(log_dir.join("ottla-boot-id"), "earlier")?;
-    }
-    Ok(())
-}
-
-#[test]
-fn log_from_a_removed_disk_is_not_truncated_at_an_unexplained_gap() -> Result<()> {
-    simulated!();
-
-    let root = TempDir::new("disks")?;
-    let (mut node, _) = rescue_log_with_gap(&root, "delete")?;
-
-    node.restart()?;
-    node.wait_for_log("records are missing after segment 0", 1)?;
-    node.stop()?;
-
-    // The controller now has the replica as lost.
-    node.set_property("log.cleanup.policy", "compact")?;
-    node.restart()?;
-    ensure!(node.consume("t")?.ends_with("a\nc\n"));
     Ok(())
 }
 
