@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 use std::path::Path;
 
-use ottla_log::format::{INDEX_SUFFIX, file_name};
+use ottla_log::format::{INDEX_SUFFIX, PARTITION_METADATA_FILE, file_name};
 use ottla_log::storage::if_exists;
 use ottla_log::{LogConfig, Problem, RecoveryReport, Remedy, Storage, VerificationReport, verify};
 use ottla_types::Offset;
@@ -112,6 +112,11 @@ impl OfflinePartition {
                  write again, list them with `ottla txn open` and end them with `ottla txn abort`; otherwise the next \
                  commit also commits their records.",
             );
+        }
+        if let Some(problem) = find_topic_id_problem(self.storage(), &self.dir, end)? {
+            reporter.warn(&format!(
+                "{PARTITION_METADATA_FILE}: {problem}; copy the file from a backup or another partition of the topic."
+            ));
         }
         if report.has_unknown_transactions {
             reporter.warn(

@@ -10,8 +10,8 @@ use ottla_log::format::{
     META_PROPERTIES_FILE, PARTITION_METADATA_FILE, SNAPSHOT_SUFFIX, offset_in_name,
 };
 use ottla_log::{
-    Finding, Offsets, OpenError, Problem, Remedy, Storage as _, StorageFile as _,
-    VerificationReport, read_topic_id, unclean_recovery_points, verify_unflushed,
+    Finding, Offsets, OpenError, Problem, Remedy, Storage, StorageFile as _, VerificationReport,
+    read_topic_id, unclean_recovery_points, verify_unflushed,
 };
 use ottla_record::batch_len;
 use ottla_record::format::PREFIX_LEN;
@@ -51,6 +51,12 @@ pub fn verify_directories(
         }
     }
 
+    if let Some(dir) = dirs.first()
+        && partitions.is_empty()
+    {
+        return Err(no_partitions_failure(&std::path::absolute(dir)?));
+    }
+
     let total = partitions.iter().map(|(_, bytes, _)| bytes).sum();
     let progress = reporter.start(Task::ReadBytes, total);
     let mut reports = Vec::new();
@@ -81,7 +87,7 @@ pub fn verify_directories(
         log_dir.report_missing_records(&verified, &mut report);
 
         let flushed_to = point.unwrap_or(verified.end_offset);
-        if let Some(problem) = find_topic_id_problem(&storage, dir, flushed_to)? {
+        if let Some(problem) = find_topic_id_problem(&*storage, dir, flushed_to)? {
             report.add_topic_id_problem(problem);
         }
 
@@ -94,7 +100,7 @@ pub fn verify_directories(
 
 /// Why a broker would not serve the log with its `partition.metadata`.
 pub(super) fn find_topic_id_problem(
-    storage: &OverlayStorage,
+    storage: &impl Storage,
     dir: &Path,
     flushed_to: Offset,
 ) -> Result<Option<String>, Failure> {
@@ -209,15 +215,17 @@ fn find_partitions(dir: &Path) -> Result<Vec<(PathBuf, u64)>, Failure> {
         }
     }
     found.sort();
-    match found.is_empty() {
-        true => {
-            Err(Failure::new(Exit::NotFound, format!("no partitions found in {}", dir.display()))
-                .with_hint(
-                    "Specify a partition directory, such as `data/orders-0`, or a log directory.",
-                ))
-        }
-        false => Ok(found),
+
+    // One of a broker's log directories may be empty.
+    if found.is_empty() && !dir.join(META_PROPERTIES_FILE).exists() {
+        return Err(no_partitions_failure(dir));
     }
+    Ok(found)
+}
+
+fn no_partitions_failure(dir: &Path) -> Failure {
+    Failure::new(Exit::NotFound, format!("no partitions found in {}", dir.display()))
+        .with_hint("Specify a partition directory, such as `data/orders-0`, or a log directory.")
 }
 
 /// Total size of a directory's `.log` files; `None` if it has none.

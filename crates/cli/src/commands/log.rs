@@ -25,7 +25,7 @@ use crate::terminal::Terminal;
 pub(crate) enum LogCommand {
     /// Dump .log, .index, .timeindex and .txnindex files, and check the CRC of each record batch
     Dump(DumpArgs),
-    /// Check the record batches, indexes, producer snapshots and topic ids of partitions for corruption; replays
+    /// Check the record batches, indexes, producer snapshots and metadata files of partitions for corruption; replays
     /// a crashed node's journal in memory, and changes no file
     ///
     /// After a crash, an incomplete last batch or an empty or zeroed new producer snapshot does not count as corruption.

@@ -218,7 +218,8 @@ impl<S: Storage> SegmentCheck<S> {
 /// Whether offsets at or after `from` are missing in the batch, or between `expected_offset` and the batch.
 fn skips_offsets(header: &BatchHeader, expected_offset: Offset, from: Offset) -> bool {
     let follows_gap = expected_offset.max(from) < header.base_offset;
-    let lacks_records = header.record_count <= header.last_offset_delta;
+    // An empty batch is no evidence, because a mirror's failover writes one to skip offsets.
+    let lacks_records = (1..=header.last_offset_delta).contains(&header.record_count);
 
     follows_gap || (lacks_records && from <= header.base_offset)
 }
@@ -248,4 +249,40 @@ fn has_empty_page(
         start = end;
     }
     Ok(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_record::{BatchBuilder, Compression};
+    use ottla_types::Timestamp;
+
+    use super::*;
+
+    /// A batch with the offsets 10 to 12.
+    fn header(record_count: u32) -> BatchHeader {
+        let mut batch = BatchBuilder::new(Compression::None);
+        batch.push_pair(Timestamp::default(), None, None);
+        let header = BatchHeader::parse(&batch.build().unwrap()).unwrap();
+
+        BatchHeader { base_offset: Offset(10), last_offset_delta: 2, record_count, ..header }
+    }
+
+    #[test]
+    fn only_offsets_that_are_missing_after_the_recovery_point_count() {
+        for (record_count, expected_offset, recovery_point, skips) in [
+            (3, 10, 0, false),
+            (0, 10, 0, false),
+            (2, 10, 10, true),
+            (2, 10, 11, false),
+            (3, 8, 9, true),
+            (3, 8, 10, false),
+        ] {
+            let found = skips_offsets(
+                &header(record_count),
+                Offset(expected_offset),
+                Offset(recovery_point),
+            );
+            assert_eq!(found, skips, "{record_count}, {expected_offset}, {recovery_point}");
+        }
+    }
 }

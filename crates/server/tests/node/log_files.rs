@@ -181,6 +181,9 @@ fn verify_reports_a_topic_id_with_which_the_log_would_not_be_served() -> Result<
     let preview = run_ottla(&["log", "repair", "--dry-run", &partition_dir(&node).1])?;
     ensure!(preview.stdout.contains("no topic id"), "{preview:?}");
 
+    let repair = run_ottla(&["log", "repair", &partition_dir(&node).1])?;
+    ensure!(repair.stderr.contains("no topic id"), "{repair:?}");
+
     // A crash can leave a log without the file, but only before it has a recovery point.
     std::fs::remove_file(node.data_dir().join(".kafka_cleanshutdown"))?;
     ensure!(verify()?.code == Some(10));

@@ -134,8 +134,8 @@ impl<S: Storage> DataDir<S> {
 
         if retry.keeps_gaps && is_gap_between_segments(error) {
             if !found.info.config.compact {
-                tracing::warn!(%partition, "the log was compacted beyond its checkpoints; to accept its gaps, add `compact` to the topic's \
-                     cleanup.policy and restart the broker");
+                tracing::warn!(%partition, "the log was compacted beyond its checkpoints; to accept its gaps, stop the broker and run \
+                     `ottla log repair --accept-damage` on its directory");
                 return None;
             }
             if self.lost_power && !found.keeps_gaps && !evidence.has_failed_writes {

@@ -47,6 +47,20 @@ fn moved_log_keeps_its_start_offset_across_a_crash() -> Result<()> {
 }
 
 #[test]
+fn emptied_log_directory_can_be_verified_with_the_others() -> Result<()> {
+    simulated!();
+
+    let root = TempDir::new("disks")?;
+    let (node, [first, second]) = move_trimmed_log(&root)?;
+    std::fs::rename(second.join("t-0"), first.join("t-0"))?;
+
+    let report = node.ottla(&format!("log verify {} {}", second.display(), first.display()), "")?;
+    ensure!(report.contains("t-0: 3 segments"), "{report}");
+    ensure!(node.ottla(&format!("log verify {}", second.display()), "").is_err());
+    Ok(())
+}
+
+#[test]
 fn moved_log_keeps_its_start_offset_after_a_repair() -> Result<()> {
     simulated!();
 

@@ -117,12 +117,13 @@ fn log_of_a_topic_that_is_no_longer_compacted_is_not_truncated() -> Result<()> {
 
     disk.rescue()?;
     disk.restart_after_power_loss()?;
-    disk.node.wait_for_log("add `compact` to the topic's cleanup.policy", 1)?;
+    disk.node.wait_for_log("to accept its gaps, stop the broker", 1)?;
     disk.node.wait_for_log("records are missing after segment 0", 1)?;
     disk.node.stop()?;
 
-    disk.node.set_property("log.cleanup.policy", "compact")?;
-    disk.node.restart()?;
+    let log = disk.log_dir.join("t-0");
+    disk.node.ottla(&format!("log repair --accept-damage {}", log.display()), "")?;
+    disk.restart_after_power_loss()?;
     disk.check_values("a\nc\nd\ne\n")
 }
 
