@@ -173,8 +173,9 @@ impl RepairPreview {
         let offline = OfflinePartition::open_in(OverlayStorage::default(), dir)?;
         let verified = verify_partition(&offline, reporter)?;
         let missing = offline.find_missing_records(&verified)?;
-        let topic_id_problem =
-            find_topic_id_problem(offline.storage(), &offline.dir, offline.recovery_point())?;
+
+        let flushed_to = offline.recovery_point().min(verified.end_offset);
+        let topic_id_problem = find_topic_id_problem(offline.storage(), &offline.dir, flushed_to)?;
 
         Ok(Self { offline, verified, missing, topic_id_problem })
     }

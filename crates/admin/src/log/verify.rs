@@ -86,7 +86,7 @@ pub fn verify_directories(
 
         log_dir.report_missing_records(&verified, &mut report);
 
-        let flushed_to = point.unwrap_or(verified.end_offset);
+        let flushed_to = point.map_or(verified.end_offset, |point| point.min(verified.end_offset));
         if let Some(problem) = find_topic_id_problem(&*storage, dir, flushed_to)? {
             report.add_topic_id_problem(problem);
         }
@@ -111,7 +111,7 @@ pub(super) fn find_topic_id_problem(
     }
 
     match read_topic_id(storage, dir) {
-        // The file is durable only after the log's first flush.
+        // The file is durable only after the log's first flush, and an empty log gets a new one.
         Ok(None) if flushed_to > Offset::ZERO => Ok(Some(
             "no topic id, so the next startup renames the directory to `-stray`".to_owned(),
         )),

@@ -27,7 +27,6 @@ impl<S: Storage> LogDirectories<S> {
 
         for (dir, mut logs) in self.dirs.iter().zip(by_dir) {
             self.sync_in_bulk(dir, &mut logs);
-
             sync_possible_gaps(dir, logs);
         }
     }
