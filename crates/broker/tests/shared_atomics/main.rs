@@ -2,7 +2,7 @@
 //!
 //! The node runs in a child process, and a worker thread is single-stepped from receiving a request to sending its
 //! response. So every lock is seen, including those of libraries, and the broker needs no instrumentation. Each sample
-//! uses another connection and topic, and usually another worker. An address that all samples write to is broker-wide.
+//! uses another connection, topic and worker than the last. An address that all samples write to is broker-wide.
 //! Plain stores, tokio's scheduler and the timers of requests that wait are not covered.
 
 #![cfg(all(target_os = "linux", target_arch = "x86_64"))]
@@ -19,18 +19,23 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Command, Stdio};
 
+use nix::unistd::Pid;
 use ottla_codec::{Message as _, Reader};
 use ottla_protocol::{ApiKey, FetchRequest, FetchResponse, ProduceResponse, ResponseHeader};
 use ottla_testkit::TempDir;
 use ottla_types::Uuid;
 
 use support::{TIMEOUT, create_topic, encode_frame, fetch_request, produce_request, start_node};
-use tracer::Atomics;
+use tracer::{Atomics, Trace};
 
 const WORKERS: usize = 8;
 const CONNECTIONS: usize = 8;
 /// More samples can only remove addresses, so a case passes as soon as it is within the limit.
 const SAMPLES_MAX: usize = 10;
+/// How often a sample is repeated until another worker receives its request.
+const ATTEMPTS_MAX: usize = 500;
+/// Concurrent requests warm up every worker, and change which of them waits for the sockets.
+const WARM_UP_REQUESTS: usize = 160;
 const STALL_ACCOUNTING: &str = "ottla_broker::node::disk_calls::run_write::{{closure}}";
 /// A write that stalls, as a single-stepped one does, makes the broker hand up to this many to another thread.
 const HANDOFFS_AFTER_STALLS_MAX: usize = 20_000;
@@ -97,10 +102,16 @@ async fn serve_until_stdin_closes() {
 }
 
 fn find_shared_atomics(pid: u32, clients: &mut [RawClient], case: Case) -> Atomics {
-    let mut shared = sample(pid, clients, 0, case);
-    for index in 1..SAMPLES_MAX {
-        let next = sample(pid, clients, index % clients.len(), case);
+    let mut last_worker = None;
+    let mut samples = (0..SAMPLES_MAX)
+        .filter_map(|index| sample(pid, &mut last_worker, clients, index % clients.len(), case));
+    let mut shared = samples.next().expect("no traced worker got as far as the response");
+
+    for next in samples {
         shared.retain(|address, _| next.contains_key(address));
+        if shared.len() > ADDRESSES_MAX {
+            remove_stall_accounting(pid, &mut shared);
+        }
         if shared.len() <= ADDRESSES_MAX {
             break;
         }
@@ -108,26 +119,45 @@ fn find_shared_atomics(pid: u32, clients: &mut [RawClient], case: Case) -> Atomi
     shared
 }
 
-/// Traces one request of one client.
-fn sample(pid: u32, clients: &mut [RawClient], index: usize, case: Case) -> Atomics {
-    // Concurrent requests warm up every worker, and change which of them waits for the sockets.
-    let requests = match case {
-        Case::Produce => HANDOFFS_AFTER_STALLS_MAX,
-        Case::IncrementalFetch => 160,
-    };
+/// Single-stepping can make a write so slow that the broker counts it as stalled, which is a shared operation.
+fn remove_stall_accounting(pid: u32, atomics: &mut Atomics) {
+    let listing = tracer::describe(pid, atomics);
+    atomics
+        .retain(|address, _| !listing.contains(&format!("on {address:x} in {STALL_ACCOUNTING}")));
+}
+
+/// Traces one request of one client. Returns `None` if the trace is incomplete, because it could lack shared addresses.
+fn sample(
+    pid: u32,
+    last_worker: &mut Option<Pid>,
+    clients: &mut [RawClient],
+    index: usize,
+    case: Case,
+) -> Option<Atomics> {
+    if matches!(case, Case::Produce) {
+        send_concurrently(clients, case, HANDOFFS_AFTER_STALLS_MAX);
+    }
+
+    for _ in 0..ATTEMPTS_MAX {
+        send_concurrently(clients, case, WARM_UP_REQUESTS);
+        let client = &mut clients[index];
+        let trace = tracer::trace(pid, last_worker, || client.send(case));
+        client.receive(case);
+
+        match trace {
+            Trace::Complete(atomics) => return Some(atomics),
+            Trace::Incomplete => return None,
+            Trace::SameWorker => {}
+        }
+    }
+    panic!("one worker received all of {ATTEMPTS_MAX} traced requests");
+}
+
+fn send_concurrently(clients: &mut [RawClient], case: Case, requests: usize) {
     for _ in 0..requests / clients.len() {
         clients.iter().for_each(|client| client.send(case));
         clients.iter_mut().for_each(|client| client.receive(case));
     }
-    let client = &mut clients[index];
-    let mut atomics = tracer::trace(pid, || client.send(case));
-    client.receive(case);
-
-    // Single-stepping can make a write so slow that the broker counts it as stalled, which is a shared operation.
-    let listing = tracer::describe(pid, &atomics);
-    atomics
-        .retain(|address, _| !listing.contains(&format!("on {address:x} in {STALL_ACCOUNTING}")));
-    atomics
 }
 
 /// A connection with its own topic and fetch session.

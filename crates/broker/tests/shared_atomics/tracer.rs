@@ -22,30 +22,44 @@ pub(crate) struct Operations {
     stack: Vec<u64>,
 }
 
-/// Calls `send`, and records the worker that receives the request until it sends the response or goes to sleep.
-pub(crate) fn trace(pid: u32, send: impl FnOnce() + Send) -> Atomics {
+/// The result of tracing one request.
+pub(crate) enum Trace {
+    Complete(Atomics),
+    /// The worker went to sleep before the response, as it does for a lock that a paused thread holds.
+    Incomplete,
+    /// Nothing was recorded, because the worker is that of the last trace. Its thread-local data would look shared.
+    SameWorker,
+}
+
+/// Calls `send`, and records the worker that receives the request until it sends the response.
+pub(crate) fn trace(pid: u32, last_worker: &mut Option<Pid>, send: impl FnOnce() + Send) -> Trace {
     // Tracing stops when this thread exits. That is safe only at a system call: a pending step would kill the node.
     let run = move || {
         interrupt_threads(pid, "tokio-");
         send();
         let memory = File::open(format!("/proc/{pid}/mem")).unwrap();
         let receiver = wait_for_receiver();
+        if last_worker.replace(receiver) == Some(receiver) {
+            return Trace::SameWorker;
+        }
+
         // Not earlier: a paused thread may hold a lock that a worker needs before it can receive.
-        pause_control_plane(pid);
+        pause_other_threads(pid);
         record(receiver, &memory)
     };
     std::thread::scope(|scope| scope.spawn(run).join().unwrap())
 }
 
-/// Stops the hang monitor until tracing ends. A single-stepped request holds its partition's lock for seconds, which
-/// the monitor would take for a slow disk, and the request would then hand its disk calls to another thread.
-fn pause_control_plane(pid: u32) {
-    for thread in interrupt_threads(pid, "control-plane") {
+/// Stops the threads that are not traced yet; the other workers stop at their next system call. A single-stepped request
+/// takes seconds, so periodic work would change its path. For example, the hang monitor would see a slow disk, and the
+/// request would be left to free a metadata image that was replaced.
+fn pause_other_threads(pid: u32) {
+    for thread in interrupt_threads(pid, "") {
         waitpid(thread, Some(WaitPidFlag::__WALL)).unwrap();
     }
 }
 
-/// Starts tracing the threads whose names have this prefix, and asks them to stop.
+/// Starts tracing the threads whose names have this prefix, and asks them to stop. Omits those that are already traced.
 fn interrupt_threads(pid: u32, name_prefix: &str) -> Vec<Pid> {
     let mut threads = Vec::new();
     for entry in fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten() {
@@ -58,42 +72,38 @@ fn interrupt_threads(pid: u32, name_prefix: &str) -> Vec<Pid> {
         threads.extend(is_attached.then_some(thread));
     }
 
-    assert!(!threads.is_empty(), "failed to trace any {name_prefix} thread of process {pid}");
+    assert!(!threads.is_empty(), "failed to trace any `{name_prefix}*` thread of process {pid}");
     threads
 }
 
 /// Returns the first thread that receives bytes, stopped at the end of that call.
 fn wait_for_receiver() -> Pid {
     loop {
-        let WaitStatus::PtraceSyscall(thread) = next_stop(None) else { continue };
-        let Registers { orig_rax: number, rax: result, .. } = registers(thread);
-        if number.cast_signed() == libc::SYS_recvfrom && 0 < result.cast_signed() {
-            return thread;
-        }
-        ptrace::syscall(thread, None).unwrap();
-    }
-}
-
-/// Waits for a step or a system call of `thread`, or of any thread. All other stops are resumed.
-fn next_stop(thread: Option<Pid>) -> WaitStatus {
-    loop {
-        let status = waitpid(None, Some(WaitPidFlag::__WALL | WaitPidFlag::__WNOTHREAD)).unwrap();
-        match status {
-            WaitStatus::PtraceSyscall(stopped) | WaitStatus::Stopped(stopped, _)
-                if thread.is_none_or(|thread| thread == stopped) =>
-            {
-                return status;
-            }
-            WaitStatus::PtraceSyscall(other) | WaitStatus::PtraceEvent(other, ..) => {
-                ptrace::syscall(other, None).unwrap();
+        match waitpid(None, Some(WaitPidFlag::__WALL | WaitPidFlag::__WNOTHREAD)).unwrap() {
+            WaitStatus::PtraceSyscall(thread) if has_received(&registers(thread)) => return thread,
+            WaitStatus::PtraceSyscall(thread) | WaitStatus::PtraceEvent(thread, ..) => {
+                ptrace::syscall(thread, None).unwrap();
             }
             WaitStatus::Exited(..) => {}
-            _ => panic!("unexpected status {status:?}"),
+            status => panic!("unexpected status {status:?}"),
         }
     }
 }
 
-fn record(thread: Pid, memory: &File) -> Atomics {
+fn has_received(registers: &Registers) -> bool {
+    registers.orig_rax.cast_signed() == libc::SYS_recvfrom && 0 < registers.rax.cast_signed()
+}
+
+/// Waits for a step or a system call of `thread`.
+fn wait_for_stop(thread: Pid) {
+    let status = waitpid(thread, Some(WaitPidFlag::__WALL)).unwrap();
+    assert!(
+        matches!(status, WaitStatus::PtraceSyscall(_) | WaitStatus::Stopped(..)),
+        "unexpected status {status:?}"
+    );
+}
+
+fn record(thread: Pid, memory: &File) -> Trace {
     let (mut atomics, mut code_cache) = (Atomics::new(), HashMap::new());
     // The stack pointer and the address of each call that has not returned.
     let mut calls: Vec<(u64, u64)> = Vec::new();
@@ -106,10 +116,14 @@ fn record(thread: Pid, memory: &File) -> Atomics {
             code
         });
         match decode(code, &registers) {
-            Instruction::SystemCall if is_send_or_sleep(&registers) => {
+            Instruction::SystemCall if is_send(&registers) || is_sleep(&registers) => {
                 ptrace::syscall(thread, None).unwrap();
-                next_stop(Some(thread));
-                return atomics;
+                wait_for_stop(thread);
+                return if is_send(&registers) {
+                    Trace::Complete(atomics)
+                } else {
+                    Trace::Incomplete
+                };
             }
             Instruction::Call => calls.push((registers.rsp, registers.rip)),
             Instruction::Atomic(address) => {
@@ -120,7 +134,7 @@ fn record(thread: Pid, memory: &File) -> Atomics {
             Instruction::SystemCall | Instruction::Other => {}
         }
         ptrace::step(thread, None).unwrap();
-        next_stop(Some(thread));
+        wait_for_stop(thread);
     }
 }
 
@@ -128,13 +142,18 @@ fn registers(thread: Pid) -> Registers {
     ptrace::getregs(thread).unwrap()
 }
 
-/// Classifies the system call that a thread is about to make.
-fn is_send_or_sleep(registers: &Registers) -> bool {
+/// Whether the system call that a thread is about to make writes to a socket.
+fn is_send(registers: &Registers) -> bool {
+    [libc::SYS_sendmsg, libc::SYS_sendto].contains(&registers.rax.cast_signed())
+}
+
+/// Whether the system call that a thread is about to make waits for another thread or for a socket.
+fn is_sleep(registers: &Registers) -> bool {
     match registers.rax.cast_signed() {
         libc::SYS_futex => [libc::FUTEX_WAIT, libc::FUTEX_WAIT_BITSET]
             .map(i64::from)
             .contains(&(registers.rsi.cast_signed() & 0x7F)),
-        libc::SYS_sendmsg | libc::SYS_sendto | libc::SYS_epoll_wait | libc::SYS_epoll_pwait => true,
+        libc::SYS_epoll_wait | libc::SYS_epoll_pwait => true,
         _ => false,
     }
 }
