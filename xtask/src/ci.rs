@@ -1,7 +1,8 @@
 //! `cargo xtask ci`: the suites that CI runs after `cargo xtask test`.
 //!
 //! The required suites always run. The others follow: first those whose paths have changed, then the rest. Within both
-//! groups, the order rotates with the commit. They start only if they fit in the time budget.
+//! groups, the order rotates with the commit. They start only if they fit in the time budget, at the speed that the
+//! machine has shown so far.
 
 use std::time::{Duration, Instant};
 
@@ -43,12 +44,13 @@ fn run_within_budget(session: &mut Session<'_>, arguments: &Arguments) -> Result
     session.lint_scheduler_hooks()?;
 
     let required = SUITES.iter().filter(|suite| REQUIRED_SUITES.contains(&suite.name));
-    session.run_suites(false, &Vec::from_iter(required))?;
+    let mut durations = SuiteDurations::default();
+    durations.measure(session, &Vec::from_iter(required))?;
 
     let mut deferred = Vec::new();
     for (position, suite) in optional_suites(&changed, rotation).into_iter().enumerate() {
         let is_affected = is_affected(suite, &changed);
-        if !may_start(suite, position, start.elapsed(), arguments.budget) {
+        if !may_start(durations.predict(suite), position, start.elapsed(), arguments.budget) {
             deferred.push(suite);
             continue;
         }
@@ -59,7 +61,7 @@ fn run_within_budget(session: &mut Session<'_>, arguments: &Arguments) -> Result
             if is_affected { "changed" } else { "in rotation" }
         );
         session.missing_peers = if is_affected { MissingPeers::Fail } else { MissingPeers::Skip };
-        session.run_suites(false, &[suite])?;
+        durations.measure(session, &[suite])?;
     }
 
     let (affected, others): (Vec<_>, Vec<_>) =
@@ -111,11 +113,37 @@ fn is_affected(suite: &Suite, changed: &[String]) -> bool {
     changed.iter().any(|file| suite.covers(file))
 }
 
-/// A suite needs a fifth more than its usual time, for downloads and variance. The first gets no such margin, or the
-/// longest ones would rarely run.
-fn may_start(suite: &Suite, position: usize, elapsed: Duration, budget_seconds: u64) -> bool {
-    let margin = if position == 0 { 0 } else { suite.seconds / 5 };
-    elapsed.as_secs() + suite.seconds + margin <= budget_seconds
+/// The total time of the suites that have run, in seconds.
+#[derive(Default)]
+struct SuiteDurations {
+    usual: u64,
+    actual: u64,
+}
+
+impl SuiteDurations {
+    /// Runs the suites, and adds their time.
+    fn measure(&mut self, session: &mut Session<'_>, suites: &[&'static Suite]) -> Result<()> {
+        let start = Instant::now();
+        session.run_suites(false, suites)?;
+
+        self.usual += suites.iter().map(|suite| suite.seconds).sum::<u64>();
+        self.actual += start.elapsed().as_secs();
+        Ok(())
+    }
+
+    /// The seconds that a suite will take on this machine. That is never less than usual, because a faster machine
+    /// does not shorten timeouts.
+    fn predict(&self, suite: &Suite) -> u64 {
+        let scaled = (suite.seconds * self.actual).checked_div(self.usual);
+        scaled.unwrap_or_default().max(suite.seconds)
+    }
+}
+
+/// A suite needs a fifth more than its predicted time, for downloads and variance. The first gets no such margin, or
+/// the longest ones would rarely run.
+fn may_start(seconds: u64, position: usize, elapsed: Duration, budget_seconds: u64) -> bool {
+    let margin = if position == 0 { 0 } else { seconds / 5 };
+    elapsed.as_secs() + seconds + margin <= budget_seconds
 }
 
 #[cfg(test)]
@@ -146,10 +174,19 @@ mod tests {
 
     #[test]
     fn only_the_first_suite_needs_no_margin() {
+        assert!(may_start(100, 1, Duration::from_secs(880), 1000));
+        assert!(!may_start(100, 1, Duration::from_secs(881), 1000));
+        assert!(may_start(100, 0, Duration::from_secs(900), 1000));
+        assert!(!may_start(100, 0, Duration::from_secs(901), 1000));
+    }
+
+    #[test]
+    fn prediction_grows_on_a_slow_machine_and_never_shrinks() {
         let suite = Suite { seconds: 100, ..SUITES[0] };
-        assert!(may_start(&suite, 1, Duration::from_secs(880), 1000));
-        assert!(!may_start(&suite, 1, Duration::from_secs(881), 1000));
-        assert!(may_start(&suite, 0, Duration::from_secs(900), 1000));
-        assert!(!may_start(&suite, 0, Duration::from_secs(901), 1000));
+        let predict = |usual, actual| SuiteDurations { usual, actual }.predict(&suite);
+
+        assert_eq!(predict(800, 1200), 150);
+        assert_eq!(predict(800, 400), 100);
+        assert_eq!(predict(0, 0), 100);
     }
 }
