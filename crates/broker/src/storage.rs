@@ -11,7 +11,10 @@ use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use ottla_config::{BrokerConfig, HostPort, Listener};
-use ottla_log::{DirectoryError, FsStorage, LogDirectory, MetaProperties, Shortage, Storage as _};
+use ottla_log::{
+    DirectoryError, FsStorage, LockedDirectory, LogDirectory, MetaProperties, Shortage,
+    Storage as _,
+};
 use ottla_metadata::{Bootstrap, BootstrapError, Record};
 use ottla_partitions::METADATA_TOPIC;
 use ottla_quorum::{
@@ -178,12 +181,18 @@ pub fn open_directories(
     config: &BrokerConfig,
 ) -> Result<Vec<LogDirectory<FsStorage>>, StorageError> {
     let storage = Arc::new(FsStorage::default());
-    let mut opened = Vec::new();
+    let mut locked = Vec::new();
     for path in configured_paths(config) {
-        let directory = LogDirectory::open(storage.clone(), Path::new(path));
-        opened.push(directory.map_err(|error| detect_duplicate_dir(error, &opened))?);
+        let directory = LockedDirectory::lock(storage.clone(), Path::new(path));
+        locked.push(directory.map_err(|error| detect_duplicate_dir(error, &locked))?);
     }
-    Ok(opened)
+
+    let paths = paths_of(&locked);
+    locked.into_iter().map(|directory| Ok(directory.replay(&paths)?)).collect()
+}
+
+fn paths_of<'a>(locked: impl IntoIterator<Item = &'a LockedDirectory<FsStorage>>) -> Vec<PathBuf> {
+    locked.into_iter().map(|directory| directory.path().to_owned()).collect()
 }
 
 /// The log directories, and the metadata log directory if it is not one of them.
@@ -195,14 +204,17 @@ fn configured_paths(config: &BrokerConfig) -> Vec<&String> {
     paths
 }
 
-/// Turns a lock error into [`StorageError::Same`] if this node has already opened the directory under another path.
-fn detect_duplicate_dir(error: DirectoryError, opened: &[LogDirectory<FsStorage>]) -> StorageError {
+/// Turns a lock error into [`StorageError::Same`] if this node has already locked the directory under another path.
+fn detect_duplicate_dir(
+    error: DirectoryError,
+    locked: &[LockedDirectory<FsStorage>],
+) -> StorageError {
     let DirectoryError::Locked(path) = error else { return error.into() };
     let canonical = std::fs::canonicalize(&path).ok();
-    let is_same = |other: &&LogDirectory<FsStorage>| {
+    let is_same = |other: &&LockedDirectory<FsStorage>| {
         canonical.is_some() && std::fs::canonicalize(other.path()).ok() == canonical
     };
-    match opened.iter().find(is_same) {
+    match locked.iter().find(is_same) {
         Some(other) => StorageError::Same(other.path().to_owned(), path),
         None => DirectoryError::Locked(path).into(),
     }
@@ -224,22 +236,51 @@ pub(crate) struct FoundDirectories {
     pub(crate) failed: Vec<(String, std::io::Error)>,
 }
 
+impl FoundDirectories {
+    /// Records that a directory has failed, or returns the error if the node cannot start.
+    fn add_failed(
+        &mut self,
+        config: &BrokerConfig,
+        path: &Path,
+        error: DirectoryError,
+    ) -> Result<(), DirectoryError> {
+        let is_metadata_dir = path == Path::new(&config.dirs.metadata_log_dir);
+        match error {
+            // Running out of space, for example while replaying the journal, is not a disk failure: it stops startup.
+            DirectoryError::Disk { source, .. }
+                if !is_metadata_dir && Shortage::of(&source).is_none() =>
+            {
+                self.failed.push((path.display().to_string(), source));
+                Ok(())
+            }
+            error => Err(error),
+        }
+    }
+}
+
 /// Opens and locks the usable directories. A node can run without a failed directory, unless it is the last one or the
 /// metadata log directory.
 pub(crate) fn find_directories(config: &BrokerConfig) -> Result<FoundDirectories, StorageError> {
     let (files, indexes) = cache_sizes(ottla_sys::open_files_max(), ottla_sys::mappings_max());
     let storage = Arc::new(FsStorage::with_cache_sizes(files, indexes));
     let mut found = FoundDirectories { usable: Vec::new(), failed: Vec::new() };
-    for path in configured_paths(config) {
-        match LogDirectory::open(storage.clone(), Path::new(path)) {
-            Ok(directory) => found.usable.push(directory),
-            // Running out of space, for example while replaying the journal, is not a disk failure: it stops startup.
-            Err(DirectoryError::Disk { source, .. })
-                if *path != config.dirs.metadata_log_dir && Shortage::of(&source).is_none() =>
-            {
-                found.failed.push((path.clone(), source));
+
+    let mut locked = Vec::new();
+    for path in configured_paths(config).into_iter().map(Path::new) {
+        match LockedDirectory::lock(storage.clone(), path) {
+            Ok(directory) => locked.push(directory),
+            Err(error) => {
+                let added = found.add_failed(config, path, error);
+                added.map_err(|error| detect_duplicate_dir(error, &locked))?;
             }
-            Err(error) => return Err(detect_duplicate_dir(error, &found.usable)),
+        }
+    }
+
+    let paths = paths_of(&locked);
+    for (directory, path) in locked.into_iter().zip(&paths) {
+        match directory.replay(&paths) {
+            Ok(directory) => found.usable.push(directory),
+            Err(error) => found.add_failed(config, path, error)?,
         }
     }
 
@@ -490,24 +531,24 @@ pub fn read_meta_properties(
     config: &BrokerConfig,
 ) -> Vec<(String, Result<Option<MetaProperties>, String>)> {
     let storage = Arc::new(FsStorage::default());
-    config
-        .dirs
-        .log_dirs
-        .iter()
-        .map(|path| {
-            let found = match Path::new(path).exists() {
-                false => Err("does not exist".to_owned()),
-                true => LogDirectory::open(storage.clone(), Path::new(path))
-                    .map_err(StorageError::from)
-                    .and_then(|directory| {
-                        check_migrated(config, &[(directory.path(), directory.meta())])?;
-                        Ok(directory.meta().cloned())
-                    })
-                    .map_err(|error| error.to_string()),
-            };
-            (path.clone(), found)
-        })
-        .collect()
+    let lock = |path: &String| {
+        if !Path::new(path).exists() {
+            return Err("does not exist".to_owned());
+        }
+        LockedDirectory::lock(storage.clone(), Path::new(path)).map_err(|error| error.to_string())
+    };
+    let locked = Vec::from_iter(config.dirs.log_dirs.iter().map(lock));
+
+    let paths = paths_of(locked.iter().flatten());
+    let read = |directory: LockedDirectory<FsStorage>| -> Result<_, StorageError> {
+        let directory = directory.replay(&paths)?;
+        check_migrated(config, &[(directory.path(), directory.meta())])?;
+        Ok(directory.meta().cloned())
+    };
+
+    let found =
+        locked.into_iter().map(|directory| read(directory?).map_err(|error| error.to_string()));
+    config.dirs.log_dirs.iter().cloned().zip(found).collect()
 }
 
 #[cfg(test)]

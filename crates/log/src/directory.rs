@@ -1,6 +1,7 @@
 //! One log directory (an entry of `log.dirs`): its lock, `meta.properties`, checkpoints and partitions.
 
 mod file_system;
+mod locked;
 mod sizes;
 
 use std::io;
@@ -16,13 +17,14 @@ use crate::format::{
     STRAY_DIR_SUFFIX,
 };
 use crate::journal::{
-    DowngradeGuard, Journal, ReplayResult, ReplaySummary, replay, to_kafka_format,
+    DowngradeGuard, Journal, JournalId, ReplayResult, ReplaySummary, replay, to_kafka_format,
 };
 use crate::partition::truncated_dir_name;
 use crate::reserve::{Priority, Reserve};
-use crate::storage::{Shortage, Storage, if_exists, sync_dir_entries};
+use crate::storage::{Storage, if_exists, sync_dir_entries};
 
 pub(crate) use file_system::FileSystem;
+pub use locked::LockedDirectory;
 pub use sizes::{LogSize, LogSizes};
 
 /// Why a log directory cannot be used.
@@ -111,48 +113,16 @@ pub struct LogDirectory<S: Storage> {
 
 impl<S: Storage> LogDirectory<S> {
     /// Locks the directory, creating it if necessary, and reads `meta.properties`. After a crash, records that exist
-    /// only in the [`Journal`] are replayed into their segments.
+    /// only in the [`Journal`] are replayed into their segments. For a node with several directories, use
+    /// [`LockedDirectory`].
     ///
     /// # Errors
     /// Another process holds the lock, `meta.properties` or the journal is malformed, or the disk failed.
     pub fn open(storage: Arc<S>, path: &Path) -> Result<Self, DirectoryError> {
-        create_durably(&*storage, path).map_err(|e| disk_error(path, e))?;
-        let reserve = Reserve::new(Arc::clone(&storage), path).map_err(|e| disk_error(path, e))?;
-        let lock = storage.lock(&path.join(LOCK_FILE)).map_err(|e| disk_error(path, e))?;
-        let lock = lock.ok_or_else(|| DirectoryError::Locked(path.to_path_buf()))?;
-        let file_system = FileSystem::new(Arc::clone(&storage), lock);
-
-        // A killed process may have renamed a checkpoint or a partition directory without syncing. Sync now, so that a
-        // power failure cannot undo state that this process relies on.
-        sync_dir_entries(&*storage, path).map_err(|e| disk_error(path, e))?;
-
-        let path = path.to_path_buf();
-        let guard = Arc::default();
-        let reserve = Arc::new(reserve);
-        let mut directory =
-            Self { storage, path, meta: None, guard, replayed: None, reserve, file_system };
-
-        let text = directory.read_text(META_PROPERTIES_FILE)?;
-        directory.meta =
-            match text {
-                None => None,
-                Some(text) => Some(MetaProperties::parse(&text).map_err(|reason| {
-                    directory.malformed_file_error(META_PROPERTIES_FILE, reason)
-                })?),
-            };
-
-        directory.replayed = match directory.replay_journal() {
-            Err(error) if Shortage::of(&error) == Some(Shortage::Space) => {
-                directory.remove_deleted()?;
-                directory.replay_journal()
-            }
-            replayed => replayed,
-        }?;
-
-        Ok(directory)
+        LockedDirectory::lock(storage, path)?.replay(&[path])
     }
 
-    fn replay_journal(&self) -> Result<Option<ReplayResult>, DirectoryError> {
+    fn replay_journal(&self, others: &[&Path]) -> Result<Option<ReplayResult>, DirectoryError> {
         let Self { storage, path, guard, reserve, .. } = self;
         let recovery_points = match self.read_checkpoint(Checkpoint::RecoveryPoints) {
             // If the checkpoint is malformed, replay without recovery points. The caller gets the error later, when it
@@ -161,7 +131,7 @@ impl<S: Storage> LogDirectory<S> {
             recovery_points => recovery_points?,
         };
         reserve.retry(Priority::Metadata, || {
-            replay(&**storage, &self.file_system, path, self.id(), guard, &recovery_points)
+            replay(&**storage, &self.file_system, path, others, self.id(), guard, &recovery_points)
         })
     }
 
@@ -177,6 +147,11 @@ impl<S: Storage> LogDirectory<S> {
     fn id(&self) -> Option<Uuid> {
         let meta = self.meta.as_ref()?;
         Some(meta.directory_id.map_or(Uuid::ZERO, |id| id.0))
+    }
+
+    /// The id in the markers of this directory's journal; `None` without a directory id.
+    pub fn journal_id(&self) -> Option<JournalId> {
+        self.id().and_then(JournalId::of_directory)
     }
 
     /// The result of replaying the journal at startup; `None` if there was no journal.
@@ -378,7 +353,7 @@ impl<S: Storage> LogDirectory<S> {
 
     /// Renames a partition's directory to mark it for deletion, as
     /// [`PartitionLog::delete`](crate::PartitionLog::delete) does for an open log. After a
-    /// [`Shortage`], the call can be retried with the same `unique`.
+    /// [`Shortage`](crate::Shortage), the call can be retried with the same `unique`.
     ///
     /// # Errors
     /// The disk failed.
@@ -411,7 +386,7 @@ impl<S: Storage> LogDirectory<S> {
     /// Makes the renames in this directory durable.
     ///
     /// # Errors
-    /// The disk failed. After a [`Shortage`], the call can be retried.
+    /// The disk failed. After a [`Shortage`](crate::Shortage), the call can be retried.
     pub fn sync_entries(&self) -> Result<(), DirectoryError> {
         sync_dir_entries(&*self.storage, &self.path).map_err(|e| disk_error(&self.path, e))
     }

@@ -50,11 +50,14 @@ pub use compact::{
 pub use config::{LogConfig, Validation};
 pub use deprecated::*;
 pub use directory::{
-    Checkpoint, DirectoryError, LogDirectory, LogSize, LogSizes, PartitionDir, PartitionDirKind,
+    Checkpoint, DirectoryError, LockedDirectory, LogDirectory, LogSize, LogSizes, PartitionDir,
+    PartitionDirKind,
 };
 pub use epochs::EpochEnd;
 pub use error::{AppendError, CorruptDetail, LogError, OpenError, ReadError};
-pub use journal::{BatchLoan, Commit, Journal, JournalAppend, JournalFile, ReplaySummary};
+pub use journal::{
+    BatchLoan, Commit, Journal, JournalAppend, JournalFile, JournalId, ReplaySummary,
+};
 pub use partition::NO_OWN_EPOCH;
 pub use partition::{
     AppendInfo, BulkFlush, CopyJob, DeletedFiles, Expired, ExpiryReason, FetchSlice, FlushJob,

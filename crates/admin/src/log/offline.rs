@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use ottla_log::format::INCARNATION_SUFFIX;
 use ottla_log::{
-    Checkpoint, FsStorage, LogConfig, LogDirectory, Offsets, OpenInfo, PartitionLog,
+    Checkpoint, FsStorage, JournalId, LogConfig, LogDirectory, Offsets, OpenInfo, PartitionLog,
     RecoveryReport, Storage, UnrecoveredLog, VerificationReport,
 };
 use ottla_types::{Offset, TopicPartition, WallTime};
@@ -18,6 +18,8 @@ use crate::{Exit, Failure};
 pub struct OfflinePartition<S: Storage = FsStorage> {
     pub(super) partition: TopicPartition,
     pub(super) dir: PathBuf,
+    /// Whether the log has a journal marker from another log directory, whose journal may have more of its records.
+    pub(super) has_foreign_marker: bool,
     directory: LogDirectory<S>,
     recovery_points: Offsets,
 }
@@ -64,8 +66,11 @@ impl<S: Storage> OfflinePartition<S> {
             ));
         }
 
+        let mut journals = entries.iter().filter_map(|entry| JournalId::of_marker(&entry.name));
+        let has_foreign_marker = journals.any(|journal| Some(journal) != directory.journal_id());
+
         let recovery_points = directory.read_checkpoint(Checkpoint::RecoveryPoints)?;
-        Ok(Self { partition, dir, directory, recovery_points })
+        Ok(Self { partition, dir, has_foreign_marker, directory, recovery_points })
     }
 
     pub(super) fn storage(&self) -> &S {

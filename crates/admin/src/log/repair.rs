@@ -15,6 +15,9 @@ use super::overlay::OverlayStorage;
 use super::verify::{PartitionReport, find_topic_id_problem, segment_bytes};
 use crate::{Exit, Failure, Reporter, Task};
 
+const FOREIGN_JOURNAL: &str =
+    "acknowledged records may be only in the journal of another log directory";
+
 /// How a repair has ended, if the log could be verified.
 pub enum RepairOutcome {
     /// The log is intact now.
@@ -77,6 +80,12 @@ impl OfflinePartition {
         }
         if let Some(missing) = missing {
             reporter.warn(&format!("{}: {missing}.", self.partition));
+        }
+        if self.has_foreign_marker {
+            reporter.warn(&format!(
+                "{}: {FOREIGN_JOURNAL}; they are no longer replayed.",
+                self.partition
+            ));
         }
 
         if let Some(base) = verified.lost_from() {
@@ -213,6 +222,14 @@ pub(super) fn check_no_data_loss(
     verified: &VerificationReport,
     missing: Option<&MissingRecords>,
 ) -> Result<(), Failure> {
+    // First, because the replay may restore the records that the other checks would report as lost.
+    if offline.has_foreign_marker {
+        return Err(Failure::new(Exit::Conflict, format!("{}: {FOREIGN_JOURNAL}", offline.partition)).with_hint(
+            "The log was moved without a clean shutdown, and was not changed. Start the broker with the old directory in \
+             `log.dirs`, which replays its journal. If that directory is lost, accept the loss with `ottla log repair \
+             --accept-damage`.",
+        ));
+    }
     if has_lost_flushed_records(verified, offline.recovery_point()) {
         return Err(data_loss_error(offline));
     }

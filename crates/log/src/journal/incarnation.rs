@@ -4,7 +4,8 @@
 //! Before a segment uses the journal, it gets a new incarnation number, and an empty marker file,
 //! `<segment>-<number>.journal`, is created next to it. Entries carry the number and are replayed only while that
 //! marker exists. Entries are thus invalidated without a write to the journal, even on a full disk: truncating or
-//! closing a segment removes its marker, and a deleted, recreated or moved directory has none at that path.
+//! closing a segment removes its marker, and a deleted or recreated directory has none. Neither has the copy that the
+//! broker makes for a move, whereas a directory that is moved by hand keeps its markers.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -99,8 +100,13 @@ pub(super) fn marker_path(dir: &Path, segment: Offset, number: u64) -> PathBuf {
 
 /// The segment that a marker with this file name belongs to; `None` for other files.
 pub(crate) fn segment_of_marker(name: &str) -> Option<Offset> {
+    parse_marker(name).map(|(segment, _)| segment)
+}
+
+/// The segment and the incarnation number in a marker's file name.
+pub(super) fn parse_marker(name: &str) -> Option<(Offset, u64)> {
     let (segment, number) = name.strip_suffix(INCARNATION_SUFFIX)?.split_once('-')?;
-    number.parse::<u64>().ok().and_then(|_| offset_in_name(segment, ""))
+    offset_in_name(segment, "").zip(number.parse().ok())
 }
 
 /// Syncs the segment, so that it no longer depends on the journal, and removes its journal marker. The removal is

@@ -14,6 +14,7 @@
 mod downgrade_guard;
 mod file_size;
 mod frame;
+mod id;
 mod incarnation;
 mod loan;
 mod reader;
@@ -40,6 +41,7 @@ pub(crate) use downgrade_guard::{DowngradeGuard, to_kafka_format};
 use file_size::FileContents;
 pub(crate) use frame::SYNCED_LEN_MAX;
 use frame::{Extent, FrameBuilder};
+pub use id::JournalId;
 pub(crate) use incarnation::{Incarnation, segment_of_marker, sync_and_remove_marker};
 pub use loan::BatchLoan;
 pub(crate) use loan::{LENT_BYTES_MAX, LentBatch, LentBatches};
@@ -237,6 +239,7 @@ impl<S: Storage> Journal<S> {
         let dir = root.join(JOURNAL_DIR);
         let root = root.to_path_buf();
         let state = Mutex::new(state);
+        let first_incarnation = JournalId::of_directory(id).map_or(0, JournalId::first_incarnation);
         Self {
             storage,
             root,
@@ -247,7 +250,7 @@ impl<S: Storage> Journal<S> {
             prefix_sync,
             retain_files: AtomicBool::new(false),
             suspended: AtomicBool::new(false),
-            next_incarnation: AtomicU64::new(0),
+            next_incarnation: AtomicU64::new(first_incarnation),
             oldest_incarnation: AtomicU64::new(0),
             state,
         }

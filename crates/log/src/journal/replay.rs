@@ -2,7 +2,8 @@
 //! partition is opened.
 //!
 //! An entry is applied only if the segment still has the journal marker that the entry names. [`ReplayTarget`] then
-//! verifies the entry against the segment's batches before anything is written.
+//! verifies the entry against the segment's batches before anything is written. A partition that has left the log
+//! directory is looked for in the node's others.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
@@ -15,7 +16,7 @@ use super::frame::{Entry, SegmentBytes};
 use super::incarnation::marker_path;
 use super::reader::for_each_entry;
 use super::restore::{ReplayTarget, RestoreOutcome};
-use super::{DowngradeGuard, list_journal_files, remove_journal};
+use super::{DowngradeGuard, JournalId, list_journal_files, remove_journal};
 use crate::checkpoint::{Offsets, parse_topic_id};
 use crate::directory::DirectoryError;
 use crate::directory::FileSystem;
@@ -31,6 +32,8 @@ pub struct ReplaySummary {
     pub segments: usize,
     /// Number of bytes that were missing from the segments and were restored.
     pub bytes: u64,
+    /// Number of partitions with entries in the journal that were found in another log directory.
+    pub moved_partitions: usize,
 }
 
 #[derive(Debug, Default)]
@@ -42,10 +45,12 @@ pub(crate) struct ReplayResult {
 
 /// Writes all missing bytes to the segments, syncs them, and removes the journal, if there is one. Safe to repeat after
 /// an error or a power failure. `id` is `None` if `meta.properties` was removed in order to reformat the directory.
+/// `others` are the node's other log directories.
 pub(crate) fn replay<S: Storage>(
     storage: &S,
     file_system: &FileSystem<S>,
     dir: &Path,
+    others: &[&Path],
     id: Option<Uuid>,
     guard: &DowngradeGuard,
     recovery_points: &Offsets,
@@ -65,7 +70,8 @@ pub(crate) fn replay<S: Storage>(
         Ok(())
     })?;
 
-    let mut replay = JournalReplayer::new(storage, dir, recovery_points);
+    let journal_id = id.and_then(JournalId::of_directory);
+    let mut replay = JournalReplayer::new(storage, dir, others, journal_id, recovery_points);
     let applied = for_each_entry(storage, &files, id, |at, entry| {
         let Entry::Bytes(entry) = entry else { return Ok(()) };
         let is_voided_later = voided.get(&entry.partition).is_some_and(|void_at| at <= *void_at);
@@ -74,7 +80,7 @@ pub(crate) fn replay<S: Storage>(
         }
 
         replay.apply(&entry).map_err(|source| {
-            let path = segment_path(dir, &entry.partition, entry.base);
+            let path = replay.segment_path(&entry.partition, entry.base);
             DirectoryError::Disk { path, source }
         })
     });
@@ -96,7 +102,11 @@ type SegmentKey = (String, Offset);
 struct JournalReplayer<'a, S: Storage> {
     storage: &'a S,
     dir: &'a Path,
+    others: &'a [&'a Path],
+    journal_id: Option<JournalId>,
     recovery_points: &'a Offsets,
+    /// The paths of the partitions that are in another log directory.
+    moved: HashMap<String, PathBuf>,
     listings: HashMap<String, DirListing>,
     targets: BTreeMap<SegmentKey, ReplayTarget>,
     /// A bounded cache of the targets' open files.
@@ -114,7 +124,7 @@ struct DirListing {
     topic: Option<TopicId>,
     segments: BTreeSet<Offset>,
     files: BTreeSet<PathBuf>,
-    /// Whether an entry was skipped because of this listing. If so, [`JournalReplayer::sync`] must sync the directory.
+    /// Whether [`JournalReplayer::sync`] must sync the directory, because an entry was skipped or it was moved.
     needs_dir_sync: bool,
 }
 
@@ -133,6 +143,11 @@ impl DirListing {
 
         same_topic && same_file && self.segments.contains(&entry.base)
     }
+
+    fn has_marker_of(&self, journal: JournalId) -> bool {
+        let mut names = self.files.iter().filter_map(|path| path.file_name()?.to_str());
+        names.any(|name| JournalId::of_marker(name) == Some(journal))
+    }
 }
 
 /// Maximum number of segments that are kept open at once.
@@ -142,12 +157,21 @@ const OPEN_MAX: usize = 32;
 const BULK_SYNC_MIN: usize = 100;
 
 impl<'a, S: Storage> JournalReplayer<'a, S> {
-    fn new(storage: &'a S, dir: &'a Path, recovery_points: &'a Offsets) -> Self {
-        let (listings, targets, open, markers, rejected) = Default::default();
+    fn new(
+        storage: &'a S,
+        dir: &'a Path,
+        others: &'a [&'a Path],
+        journal_id: Option<JournalId>,
+        recovery_points: &'a Offsets,
+    ) -> Self {
+        let (moved, listings, targets, open, markers, rejected) = Default::default();
         Self {
             storage,
             dir,
+            others,
+            journal_id,
             recovery_points,
+            moved,
             listings,
             targets,
             open,
@@ -161,10 +185,14 @@ impl<'a, S: Storage> JournalReplayer<'a, S> {
     /// deleted or replaced, and quarantined if it does not match the segment's batches.
     fn apply(&mut self, entry: &SegmentBytes) -> io::Result<()> {
         let SegmentBytes { partition, base, incarnation, .. } = entry;
-        let dir = self.dir.join(partition);
-        let marker = incarnation.map(|number| marker_path(&dir, *base, number));
+        if !self.listings.contains_key(partition) {
+            let listing = self.find_partition(partition, *incarnation)?;
+            self.listings.insert(partition.clone(), listing);
+        }
 
-        let listing = self.listing(partition, &dir)?;
+        let dir = self.partition_dir(partition);
+        let marker = incarnation.map(|number| marker_path(&dir, *base, number));
+        let listing = self.listings.get_mut(partition).expect("the listing was just inserted");
         if !listing.has_segment_of(entry, marker.as_ref()) {
             listing.needs_dir_sync = true;
             return Ok(());
@@ -191,12 +219,45 @@ impl<'a, S: Storage> JournalReplayer<'a, S> {
         Ok(())
     }
 
-    /// The contents of `dir`, the directory of `partition`. It is listed only once.
-    fn listing(&mut self, partition: &str, dir: &Path) -> io::Result<&mut DirListing> {
-        if !self.listings.contains_key(partition) {
-            self.listings.insert(partition.to_owned(), list_partition_dir(self.storage, dir)?);
+    /// Lists a partition's directory. If that is gone, it lists the one in another log directory that has a marker of
+    /// this journal. `incarnation` is that of any entry.
+    fn find_partition(
+        &mut self,
+        partition: &str,
+        incarnation: Option<u64>,
+    ) -> io::Result<DirListing> {
+        let listing = list_partition_dir(self.storage, &self.dir.join(partition))?;
+
+        // The numbers of earlier releases are not unique among the log directories.
+        let journal_id = self
+            .journal_id
+            .filter(|id| incarnation.and_then(JournalId::of_incarnation) == Some(*id));
+        let Some(journal_id) = journal_id.filter(|_| listing.files.is_empty()) else {
+            return Ok(listing);
+        };
+
+        for other in self.others {
+            let dir = other.join(partition);
+            // First, so that an error names this path.
+            self.moved.insert(partition.to_owned(), dir.clone());
+
+            let moved = list_partition_dir(self.storage, &dir)?;
+            if moved.has_marker_of(journal_id) {
+                // `mv` syncs nothing.
+                return Ok(DirListing { needs_dir_sync: true, ..moved });
+            }
         }
-        Ok(self.listings.get_mut(partition).expect("the listing was just inserted"))
+
+        self.moved.remove(partition);
+        Ok(listing)
+    }
+
+    fn partition_dir(&self, partition: &str) -> PathBuf {
+        self.moved.get(partition).cloned().unwrap_or_else(|| self.dir.join(partition))
+    }
+
+    fn segment_path(&self, partition: &str, base: Offset) -> PathBuf {
+        self.partition_dir(partition).join(file_name(base, LOG_SUFFIX))
     }
 
     /// Whether the segment that ends at offset `next` was fully synced. It was if the recovery point is above `next`,
@@ -213,7 +274,7 @@ impl<'a, S: Storage> JournalReplayer<'a, S> {
         if self.open.len() >= OPEN_MAX {
             self.open.clear();
         }
-        let file = Arc::new(self.storage.open(&segment_path(self.dir, &key.0, key.1))?);
+        let file = Arc::new(self.storage.open(&self.segment_path(&key.0, key.1))?);
         self.open.insert(key.clone(), Arc::clone(&file));
         Ok(file)
     }
@@ -240,7 +301,7 @@ impl<'a, S: Storage> JournalReplayer<'a, S> {
         let key = (segment, kind);
         if !self.rejected.contains_key(&key) {
             let (partition, base) = &key.0;
-            let path = quarantine_path(self.storage, &self.dir.join(partition), *base, kind)?;
+            let path = quarantine_path(self.storage, &self.partition_dir(partition), *base, kind)?;
             self.storage.create(&path)?;
             self.rejected.insert(key.clone(), (path, 0));
         }
@@ -271,7 +332,11 @@ impl<'a, S: Storage> JournalReplayer<'a, S> {
         self.sync_files(file_system, &quarantined)?;
         self.sync_directories(&quarantined)?;
 
-        let summary = ReplaySummary { segments: self.targets.len(), bytes: self.restored_bytes };
+        let summary = ReplaySummary {
+            segments: self.targets.len(),
+            bytes: self.restored_bytes,
+            moved_partitions: self.moved.len(),
+        };
         Ok((ReplayResult { summary, quarantined }, std::mem::take(&mut self.markers)))
     }
 
@@ -285,7 +350,7 @@ impl<'a, S: Storage> JournalReplayer<'a, S> {
         let is_bulk_synced =
             self.targets.len() >= BULK_SYNC_MIN && file_system.sync().unwrap_or(false);
 
-        let segments = self.targets.keys().map(|(name, base)| segment_path(self.dir, name, *base));
+        let segments = self.targets.keys().map(|(name, base)| self.segment_path(name, *base));
         for path in segments.chain(quarantined.iter().cloned()) {
             let synced = self.storage.open(&path).and_then(|file| {
                 if is_bulk_synced && file_system.covers(&path) {
@@ -300,7 +365,8 @@ impl<'a, S: Storage> JournalReplayer<'a, S> {
         Ok(())
     }
 
-    /// Syncs the log directory, and the partition directories with skipped entries or `quarantined` files.
+    /// Syncs the log directory, and the partition directories that were moved, or have skipped entries or `quarantined`
+    /// files.
     fn sync_directories(&self, quarantined: &[PathBuf]) -> Result<(), DirectoryError> {
         let mut dirs = BTreeSet::from([self.dir.to_owned()]);
         dirs.extend(quarantined.iter().filter_map(|path| path.parent()).map(Path::to_owned));
@@ -309,7 +375,7 @@ impl<'a, S: Storage> JournalReplayer<'a, S> {
         // now: otherwise a power failure could bring the file back, without the skipped records.
         for (name, listing) in &self.listings {
             if listing.needs_dir_sync && !listing.files.is_empty() {
-                dirs.insert(self.dir.join(name));
+                dirs.insert(self.partition_dir(name));
             }
         }
 
@@ -337,8 +403,4 @@ fn list_partition_dir<S: Storage>(storage: &S, dir: &Path) -> io::Result<DirList
         files: entries.into_iter().map(|entry| entry.path).collect(),
         needs_dir_sync: false,
     })
-}
-
-fn segment_path(dir: &Path, partition: &str, base: Offset) -> PathBuf {
-    dir.join(partition).join(file_name(base, LOG_SUFFIX))
 }

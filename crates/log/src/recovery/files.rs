@@ -16,7 +16,7 @@ use crate::format::{
     PARTITION_METADATA_FILE, SNAPSHOT_SUFFIX, SWAP_SUFFIX, TIME_ENTRY_LEN, TIME_INDEX_SUFFIX,
     TXN_ENTRY_LEN, TXN_INDEX_SUFFIX, file_name, offset_in_name,
 };
-use crate::journal::segment_of_marker;
+use crate::journal::{JournalId, segment_of_marker};
 use crate::segment::{LogLocation, Segment};
 use crate::storage::{DirEntry, Storage, StorageFile, if_exists};
 
@@ -31,6 +31,8 @@ pub(super) struct DirContents<F> {
     pub(super) steps: Vec<RecoveryStep>,
     pub(super) leftovers: usize,
     pub(super) has_lost_epochs_marker: bool,
+    /// See [`RecoveryReport::journal`](super::RecoveryReport::journal).
+    pub(super) journal: Option<JournalId>,
 }
 
 pub(super) fn classify_files<S: Storage>(
@@ -91,6 +93,7 @@ pub(super) fn classify_files<S: Storage>(
         snapshots,
         steps,
         leftovers: leftovers.len(),
+        journal: entries.iter().find_map(|entry| JournalId::of_marker(&entry.name)),
         has_lost_epochs_marker: entries.iter().any(|entry| entry.name == LOST_EPOCHS_FILE),
     })
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use ottla_types::{Offset, TopicId, TopicPartition, WallTime};
 
 use crate::config::LogConfig;
+use crate::journal::JournalId;
 
 /// The inputs for opening a log that are stored outside its directory.
 #[derive(Clone, Debug)]
@@ -49,4 +50,7 @@ pub struct RecoveryReport {
     pub ends_before: Option<Offset>,
     /// Whether a tiered log has lost where its transactions began, so that aborted remote records may be visible.
     pub has_unknown_transactions: bool,
+    /// The journal that the log still had a marker of. If it is that of another log directory and was not replayed, the
+    /// log may lack acknowledged records.
+    pub journal: Option<JournalId>,
 }

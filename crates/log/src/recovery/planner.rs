@@ -88,8 +88,11 @@ impl<S: Storage> RecoveryPlanner<S> {
         let epochs =
             text.and_then(|text| LeaderEpochs::parse(&String::from_utf8_lossy(&text)).ok());
 
-        let report =
-            RecoveryReport { removed_files: listing.leftovers, ..RecoveryReport::default() };
+        let report = RecoveryReport {
+            removed_files: listing.leftovers,
+            journal: listing.journal,
+            ..RecoveryReport::default()
+        };
         Ok(Self {
             location,
             may_have_gaps: info.config.compact,

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "test code may panic")]
 
 mod loans;
+mod moved_partitions;
 mod prefix_sync;
 mod replay;
 
@@ -31,12 +32,16 @@ struct TestDisk {
 
 impl TestDisk {
     fn new() -> Self {
+        Self::with_id([7; 16])
+    }
+
+    fn with_id(id: [u8; 16]) -> Self {
         let storage = Arc::new(SimStorage::new());
         let mut directory = open(&storage).unwrap();
         let meta = MetaProperties {
             cluster_id: "4L6g3nShT-eMCtK--X86sw".to_owned(),
             node_id: NodeId(1),
-            directory_id: Some(DirectoryId(Uuid([7; 16]))),
+            directory_id: Some(DirectoryId(Uuid(id))),
             other: Default::default(),
         };
         directory.write_meta(meta).unwrap();

@@ -6,6 +6,7 @@ pub(crate) mod isolation;
 mod journal;
 mod load_faults;
 mod lost_snapshots;
+mod moves_after_power_loss;
 mod offline_moves;
 mod page_cache;
 mod power_loss;

@@ -64,10 +64,11 @@ fn only_a_frame_with_a_tail_has_version_3() {
     assert_eq!(Vec::from_iter(frames.iter().map(|frame| *frame.get(5).unwrap())), [2, 3, 2]);
 
     // The type, name, topic id, segment, incarnation, position, synced length and length, as in docs/formats/log.md.
-    let fields: [&[u8]; 6] = [
+    let fields: [&[u8]; 7] = [
         b"\x04\0\x03t-0",
         &[3; 16],
-        &[0; 16],
+        &[0; 8],
+        &[7, 7, 7, 7, 0, 0, 0, 0],
         &192_u64.to_be_bytes(),
         &[0, 0, 0, 45],
         &[0, 0, 0, 28],

@@ -281,6 +281,7 @@ fn journal_recovers_from_descriptor_exhaustion_at_any_call() {
 #[test]
 fn roll_and_close_remove_journal_markers() {
     let disk = TestDisk::new();
+    let first = 0x0707_0707_u64 << 32;
     let markers = || {
         let entries = disk.storage.list(Path::new("data/t-0")).unwrap().into_iter();
         entries
@@ -291,12 +292,12 @@ fn roll_and_close_remove_journal_markers() {
     let mut log = disk.create("t-0");
     append(&mut log, "second");
     disk.commit(&mut [&mut log]);
-    assert_eq!(markers(), ["00000000000000000000-0.journal"]);
+    assert_eq!(markers(), [format!("00000000000000000000-{first}.journal")]);
     log.roll(wall_time(1)).unwrap();
     log.flush().unwrap();
     append(&mut log, "third");
     disk.commit(&mut [&mut log]);
-    assert_eq!(markers(), ["00000000000000000002-1.journal"]);
+    assert_eq!(markers(), [format!("00000000000000000002-{}.journal", first + 1)]);
     log.close().unwrap();
     assert!(markers().is_empty());
 }

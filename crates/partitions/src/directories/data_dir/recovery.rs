@@ -94,6 +94,7 @@ impl<S: Storage> DataDir<S> {
             Ok(recovered) => {
                 return Ok(recovered.map(|(log, report)| {
                     log_recovery_report(&log, &report, &found.info);
+                    self.report_unreplayed_journal(&log, &report);
                     log
                 }));
             }
@@ -109,6 +110,17 @@ impl<S: Storage> DataDir<S> {
             return Err(error);
         };
         self.recover(&retry, threads)
+    }
+
+    /// The log is served nevertheless, because it may have been rescued from a failed disk.
+    fn report_unreplayed_journal(&self, log: &PartitionLog<S>, report: &RecoveryReport) {
+        let Some(journal) = report.journal else { return };
+        let is_own = self.log.as_ref().and_then(|dir| dir.journal_id()) == Some(journal);
+
+        if !is_own && !self.replayed_journals.contains(&journal) {
+            tracing::warn!(partition = %log.topic_partition(), end = %log.end_offset(), "the log was moved here without a clean shutdown, and the journal of its \
+                 old log directory is not available; acknowledged records after its end offset may be lost, unless another replica has them");
+        }
     }
 
     /// How to recover a log again after `error`; `None` if it stays offline. Each retry sets `keeps_gaps` or
