@@ -247,9 +247,18 @@ impl FoundDirectories {
         let is_metadata_dir = path == Path::new(&config.dirs.metadata_log_dir);
         match error {
             // Running out of space, for example while replaying the journal, is not a disk failure: it stops startup.
-            DirectoryError::Disk { source, .. }
+            DirectoryError::Disk { path: file, source }
                 if !is_metadata_dir && Shortage::of(&source).is_none() =>
             {
+                // The journal's replay can fail in a partition that was moved to another directory.
+                let source = if file.starts_with(path) {
+                    source
+                } else {
+                    std::io::Error::new(
+                        source.kind(),
+                        format!("failed to replay its journal into {}: {source}", file.display()),
+                    )
+                };
                 self.failed.push((path.display().to_string(), source));
                 Ok(())
             }

@@ -186,10 +186,7 @@ impl<S: Storage> LogDirectories<S> {
         let flush_times = node.metrics.histogram(&table::LOG_FLUSH_TIME, &[]);
         let alarm = Arc::new(Notify::new());
         let config = node.config.load_full();
-        let logs = dirs.iter().filter_map(|(_, opened)| Some(&opened.as_ref().ok()?.log));
-        let replayed = logs.filter(|log| log.replay_summary().is_some());
         let setup = DataDirSetup {
-            replayed_journals: replayed.filter_map(|log| log.journal_id()).collect(),
             alarm: &alarm,
             max_open_partitions: host.open_partitions_max / dirs.len().max(1),
             cordoned: &config.dirs.cordoned_log_dirs,

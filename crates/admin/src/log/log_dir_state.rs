@@ -1,13 +1,15 @@
 //! What a verification learns from the log directory around a partition: its journal, checkpoints and stored sizes.
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use ottla_log::format::{LOCK_FILE, META_PROPERTIES_FILE};
-use ottla_log::{DirectoryError, LogDirectory, VerificationReport};
+use ottla_log::{DirectoryError, JournalId, LogDirectory, Storage as _, VerificationReport};
 use ottla_types::TopicPartition;
 
 use super::missing_records::ExpectedRecords;
+use super::offline::{FOREIGN_JOURNAL, has_foreign_marker};
 use super::overlay::OverlayStorage;
 use super::verify::PartitionReport;
 use crate::Reporter;
@@ -19,6 +21,8 @@ pub(super) struct LogDirState {
     pub(super) is_journal_replayed: bool,
     /// Unknown unless the directory could be opened.
     expected: Option<ExpectedRecords>,
+    /// Unknown unless the directory could be opened and has an id.
+    journal_id: Option<JournalId>,
 }
 
 impl LogDirState {
@@ -63,7 +67,20 @@ impl LogDirState {
             reporter.warn(&format!("Cannot check for missing segments: {error}."))
         });
 
-        Self { is_journal_replayed, expected: expected.ok() }
+        Self { is_journal_replayed, expected: expected.ok(), journal_id: directory.journal_id() }
+    }
+
+    /// Warns if the partition directory `dir` was moved here without a clean shutdown.
+    pub(super) fn warn_about_foreign_journal(
+        &self,
+        storage: &OverlayStorage,
+        dir: &Path,
+        reporter: &dyn Reporter,
+    ) -> io::Result<()> {
+        if self.journal_id.is_some() && has_foreign_marker(self.journal_id, &storage.list(dir)?) {
+            reporter.warn(&format!("{}: {FOREIGN_JOURNAL}.", dir.display()));
+        }
+        Ok(())
     }
 
     /// Adds the loss that the partition's own files do not show.

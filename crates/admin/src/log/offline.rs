@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use ottla_log::format::INCARNATION_SUFFIX;
+use ottla_log::storage::DirEntry;
 use ottla_log::{
     Checkpoint, FsStorage, JournalId, LogConfig, LogDirectory, Offsets, OpenInfo, PartitionLog,
     RecoveryReport, Storage, UnrecoveredLog, VerificationReport,
@@ -14,11 +15,20 @@ use ottla_types::{Offset, TopicPartition, WallTime};
 use super::missing_records::{ExpectedRecords, MissingRecords};
 use crate::{Exit, Failure};
 
+/// What [`has_foreign_marker`] means for a log.
+pub(super) const FOREIGN_JOURNAL: &str =
+    "acknowledged records may be only in the journal of another log directory";
+
+/// Whether a partition directory with these entries has a marker of another journal than its log directory's.
+pub(super) fn has_foreign_marker(own_journal: Option<JournalId>, entries: &[DirEntry]) -> bool {
+    let mut journals = entries.iter().filter_map(|entry| JournalId::of_marker(&entry.name));
+    journals.any(|journal| Some(journal) != own_journal)
+}
+
 /// A partition of a stopped node. Its log directory is locked until this is dropped.
 pub struct OfflinePartition<S: Storage = FsStorage> {
     pub(super) partition: TopicPartition,
     pub(super) dir: PathBuf,
-    /// Whether the log has a journal marker from another log directory, whose journal may have more of its records.
     pub(super) has_foreign_marker: bool,
     directory: LogDirectory<S>,
     recovery_points: Offsets,
@@ -66,8 +76,7 @@ impl<S: Storage> OfflinePartition<S> {
             ));
         }
 
-        let mut journals = entries.iter().filter_map(|entry| JournalId::of_marker(&entry.name));
-        let has_foreign_marker = journals.any(|journal| Some(journal) != directory.journal_id());
+        let has_foreign_marker = has_foreign_marker(directory.journal_id(), &entries);
 
         let recovery_points = directory.read_checkpoint(Checkpoint::RecoveryPoints)?;
         Ok(Self { partition, dir, has_foreign_marker, directory, recovery_points })

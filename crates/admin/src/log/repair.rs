@@ -10,13 +10,10 @@ use ottla_types::Offset;
 use serde::Serialize;
 
 use super::missing_records::MissingRecords;
-use super::offline::OfflinePartition;
+use super::offline::{FOREIGN_JOURNAL, OfflinePartition};
 use super::overlay::OverlayStorage;
 use super::verify::{PartitionReport, find_topic_id_problem, segment_bytes};
 use crate::{Exit, Failure, Reporter, Task};
-
-const FOREIGN_JOURNAL: &str =
-    "acknowledged records may be only in the journal of another log directory";
 
 /// How a repair has ended, if the log could be verified.
 pub enum RepairOutcome {
@@ -83,7 +80,7 @@ impl OfflinePartition {
         }
         if self.has_foreign_marker {
             reporter.warn(&format!(
-                "{}: {FOREIGN_JOURNAL}; they are no longer replayed.",
+                "{}: {FOREIGN_JOURNAL}; they will not be replayed.",
                 self.partition
             ));
         }

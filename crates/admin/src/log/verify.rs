@@ -85,6 +85,9 @@ pub fn verify_directories(
         }
 
         log_dir.report_missing_records(&verified, &mut report);
+        log_dir
+            .warn_about_foreign_journal(&storage, dir, reporter)
+            .map_err(|error| io_failure(dir, error))?;
 
         let flushed_to = point.map_or(verified.end_offset, |point| point.min(verified.end_offset));
         if let Some(problem) = find_topic_id_problem(&*storage, dir, flushed_to)? {

@@ -153,7 +153,7 @@ fn is_sleep(registers: &Registers) -> bool {
         libc::SYS_futex => [libc::FUTEX_WAIT, libc::FUTEX_WAIT_BITSET]
             .map(i64::from)
             .contains(&(registers.rsi.cast_signed() & 0x7F)),
-        libc::SYS_epoll_wait | libc::SYS_epoll_pwait => true,
+        libc::SYS_epoll_wait | libc::SYS_epoll_pwait | libc::SYS_sched_yield => true,
         _ => false,
     }
 }

@@ -11,7 +11,7 @@ use super::incarnation::parse_marker;
 pub struct JournalId(u32);
 
 impl JournalId {
-    /// The journal that a file belongs to. `None` if it is no journal marker, or one from a release without these ids.
+    /// The journal that a file belongs to. `None` if it is not a journal marker, or is from a release without these ids.
     pub fn of_marker(file_name: &str) -> Option<Self> {
         parse_marker(file_name).and_then(|(_, number)| Self::of_incarnation(number))
     }

@@ -4,8 +4,8 @@
 //! Before a segment uses the journal, it gets a new incarnation number, and an empty marker file,
 //! `<segment>-<number>.journal`, is created next to it. Entries carry the number and are replayed only while that
 //! marker exists. Entries are thus invalidated without a write to the journal, even on a full disk: truncating or
-//! closing a segment removes its marker, and a deleted or recreated directory has none. Neither has the copy that the
-//! broker makes for a move, whereas a directory that is moved by hand keeps its markers.
+//! closing a segment removes its marker, and a deleted or recreated directory has none. The broker's copy for a move
+//! has none either, whereas a directory that is moved by hand keeps its markers.
 
 use std::io;
 use std::path::{Path, PathBuf};

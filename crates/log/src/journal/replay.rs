@@ -2,8 +2,8 @@
 //! partition is opened.
 //!
 //! An entry is applied only if the segment still has the journal marker that the entry names. [`ReplayTarget`] then
-//! verifies the entry against the segment's batches before anything is written. A partition that has left the log
-//! directory is looked for in the node's others.
+//! verifies the entry against the segment's batches before anything is written. Replay searches the node's other
+//! log directories for a partition that was moved by hand.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use ottla_types::{Offset, TopicId, TopicPartition, Uuid};
 
 use super::frame::{Entry, SegmentBytes};
-use super::incarnation::marker_path;
+use super::incarnation::{marker_path, parse_marker};
 use super::reader::for_each_entry;
 use super::restore::{ReplayTarget, RestoreOutcome};
 use super::{DowngradeGuard, JournalId, list_journal_files, remove_journal};
@@ -22,7 +22,9 @@ use crate::directory::DirectoryError;
 use crate::directory::FileSystem;
 use crate::format::{LOG_SUFFIX, PARTITION_METADATA_FILE, file_name, offset_in_name};
 use crate::recovery::quarantine_path;
-use crate::storage::{Storage, StorageFile, if_exists, sync_dir_entries, sync_file};
+use crate::storage::{
+    DirEntry, Shortage, Storage, StorageFile, if_exists, sync_dir_entries, sync_file,
+};
 
 /// The result of replaying a journal at startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -70,8 +72,7 @@ pub(crate) fn replay<S: Storage>(
         Ok(())
     })?;
 
-    let journal_id = id.and_then(JournalId::of_directory);
-    let mut replay = JournalReplayer::new(storage, dir, others, journal_id, recovery_points);
+    let mut replay = JournalReplayer::new(storage, dir, others, recovery_points);
     let applied = for_each_entry(storage, &files, id, |at, entry| {
         let Entry::Bytes(entry) = entry else { return Ok(()) };
         let is_voided_later = voided.get(&entry.partition).is_some_and(|void_at| at <= *void_at);
@@ -103,7 +104,6 @@ struct JournalReplayer<'a, S: Storage> {
     storage: &'a S,
     dir: &'a Path,
     others: &'a [&'a Path],
-    journal_id: Option<JournalId>,
     recovery_points: &'a Offsets,
     /// The paths of the partitions that are in another log directory.
     moved: HashMap<String, PathBuf>,
@@ -144,9 +144,24 @@ impl DirListing {
         same_topic && same_file && self.segments.contains(&entry.base)
     }
 
-    fn has_marker_of(&self, journal: JournalId) -> bool {
-        let mut names = self.files.iter().filter_map(|path| path.file_name()?.to_str());
-        names.any(|name| JournalId::of_marker(name) == Some(journal))
+    /// Whether the directory has a marker of this journal, and that marker's segment.
+    fn has_segment_in(&self, journal: JournalId) -> bool {
+        let names = self.files.iter().filter_map(|path| path.file_name()?.to_str());
+        names.filter_map(parse_marker).any(|(segment, number)| {
+            JournalId::of_incarnation(number) == Some(journal) && self.segments.contains(&segment)
+        })
+    }
+
+    /// Without the topic id.
+    fn from_entries(entries: Vec<DirEntry>) -> Self {
+        Self {
+            segments: entries
+                .iter()
+                .filter_map(|it| offset_in_name(&it.name, LOG_SUFFIX))
+                .collect(),
+            files: entries.into_iter().map(|entry| entry.path).collect(),
+            ..Self::default()
+        }
     }
 }
 
@@ -161,7 +176,6 @@ impl<'a, S: Storage> JournalReplayer<'a, S> {
         storage: &'a S,
         dir: &'a Path,
         others: &'a [&'a Path],
-        journal_id: Option<JournalId>,
         recovery_points: &'a Offsets,
     ) -> Self {
         let (moved, listings, targets, open, markers, rejected) = Default::default();
@@ -169,7 +183,6 @@ impl<'a, S: Storage> JournalReplayer<'a, S> {
             storage,
             dir,
             others,
-            journal_id,
             recovery_points,
             moved,
             listings,
@@ -219,8 +232,8 @@ impl<'a, S: Storage> JournalReplayer<'a, S> {
         Ok(())
     }
 
-    /// Lists a partition's directory. If that is gone, it lists the one in another log directory that has a marker of
-    /// this journal. `incarnation` is that of any entry.
+    /// Lists the directory that has a partition's journaled segments. After a move by hand, that is in another log
+    /// directory, although an interrupted `mv` leaves some files here. `incarnation` comes from any of the entries.
     fn find_partition(
         &mut self,
         partition: &str,
@@ -228,28 +241,34 @@ impl<'a, S: Storage> JournalReplayer<'a, S> {
     ) -> io::Result<DirListing> {
         let listing = list_partition_dir(self.storage, &self.dir.join(partition))?;
 
-        // The numbers of earlier releases are not unique among the log directories.
-        let journal_id = self
-            .journal_id
-            .filter(|id| incarnation.and_then(JournalId::of_incarnation) == Some(*id));
-        let Some(journal_id) = journal_id.filter(|_| listing.files.is_empty()) else {
+        // The numbers of earlier releases have no id, and are not unique among the log directories.
+        let Some(journal) = incarnation.and_then(JournalId::of_incarnation) else {
             return Ok(listing);
         };
+        if listing.topic.is_some() && listing.has_segment_in(journal) {
+            return Ok(listing);
+        }
+        let Some(dir) = self.find_in_others(partition, journal)? else { return Ok(listing) };
 
-        for other in self.others {
-            let dir = other.join(partition);
-            // First, so that an error names this path.
-            self.moved.insert(partition.to_owned(), dir.clone());
+        self.moved.insert(partition.to_owned(), dir.clone());
+        // `mv` syncs nothing.
+        Ok(DirListing { needs_dir_sync: true, ..list_partition_dir(self.storage, &dir)? })
+    }
 
-            let moved = list_partition_dir(self.storage, &dir)?;
-            if moved.has_marker_of(journal_id) {
-                // `mv` syncs nothing.
-                return Ok(DirListing { needs_dir_sync: true, ..moved });
+    fn find_in_others(&self, partition: &str, journal: JournalId) -> io::Result<Option<PathBuf>> {
+        for dir in self.others.iter().map(|other| other.join(partition)) {
+            let entries = match self.storage.list(&dir) {
+                Ok(entries) => entries,
+                Err(error) if Shortage::of(&error).is_some() => return Err(error),
+                // Usually there is no such directory. A failure of another disk must not take this one offline: it is
+                // reported when that log is opened, as is a marker that stays there.
+                Err(_) => continue,
+            };
+            if DirListing::from_entries(entries).has_segment_in(journal) {
+                return Ok(Some(dir));
             }
         }
-
-        self.moved.remove(partition);
-        Ok(listing)
+        Ok(None)
     }
 
     fn partition_dir(&self, partition: &str) -> PathBuf {
@@ -399,8 +418,6 @@ fn list_partition_dir<S: Storage>(storage: &S, dir: &Path) -> io::Result<DirList
     let text = storage.read_small(&dir.join(PARTITION_METADATA_FILE))?;
     Ok(DirListing {
         topic: text.and_then(|text| parse_topic_id(&String::from_utf8_lossy(&text)).ok()),
-        segments: entries.iter().filter_map(|it| offset_in_name(&it.name, LOG_SUFFIX)).collect(),
-        files: entries.into_iter().map(|entry| entry.path).collect(),
-        needs_dir_sync: false,
+        ..DirListing::from_entries(entries)
     })
 }

@@ -50,7 +50,7 @@ pub struct RecoveryReport {
     pub ends_before: Option<Offset>,
     /// Whether a tiered log has lost where its transactions began, so that aborted remote records may be visible.
     pub has_unknown_transactions: bool,
-    /// The journal that the log still had a marker of. If it is that of another log directory and was not replayed, the
-    /// log may lack acknowledged records.
+    /// The journal named by a leftover marker. If it is that of another log directory, it was not replayed into this log,
+    /// which may therefore lack acknowledged records.
     pub journal: Option<JournalId>,
 }

@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use ottla_log::format::{EPOCHS_FILE, LOG_SUFFIX, PARTITION_METADATA_FILE, SWAP_SUFFIX};
 use ottla_log::storage::if_exists;
 use ottla_log::{
-    Checkpoint, CleanShutdown, DirectoryError, FsStorage, JournalId, LogDirectory, LogError,
-    LogSizes, OpenError, OpenInfo, PartitionDirKind, PartitionLog, Priority, Shortage, Storage,
+    Checkpoint, CleanShutdown, DirectoryError, FsStorage, LogDirectory, LogError, LogSizes,
+    OpenError, OpenInfo, PartitionDirKind, PartitionLog, Priority, Shortage, Storage,
 };
 use ottla_sys::threads::Mutex;
 use ottla_types::{BrokerEpoch, DirectoryId, Offset, TopicId, TopicPartition, Uuid, WallTime};
@@ -103,7 +103,6 @@ pub(super) struct DataDirSetup<'a> {
     pub(super) cordoned: &'a [String],
     /// The operating system's current boot id.
     pub(super) boot_id: Option<&'a [u8]>,
-    pub(super) replayed_journals: Vec<JournalId>,
 }
 
 pub(super) struct DataDir<S: Storage> {
@@ -116,8 +115,6 @@ pub(super) struct DataDir<S: Storage> {
     /// Whether the operating system crashed or lost power while a broker was using the directory.
     pub(super) lost_power: bool,
     has_failed_writes: AtomicBool,
-    /// The journals of all log directories that were replayed at this startup.
-    replayed_journals: Vec<JournalId>,
     /// The current boot id if it still has to be written to [`BOOT_FILE`], otherwise `None`.
     boot_id: Mutex<Option<Vec<u8>>>,
     /// Logs that were truncated at a gap that the power loss or a failed write may have caused.
@@ -278,7 +275,6 @@ impl<S: Storage> DataDir<S> {
             truncated_at_gap: Mutex::default(),
             clean: clean_marker.is_some(),
             is_new,
-            replayed_journals: setup.replayed_journals.clone(),
             has_unclosed_log: AtomicBool::new(false),
             previous_epoch: clean_marker.and_then(|clean_marker| clean_marker.broker_epoch),
             last_shutdown: clean_marker.or(shutdown_of_sizes),

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ottla_log::storage::{CrashMode, Fault, Operation, SimStorage};
-use ottla_log::{DirectoryError, LockedDirectory, LogDirectory, Storage};
+use ottla_log::{DirectoryError, JournalId, LockedDirectory, LogDirectory, Storage};
 
 use super::{TestDisk, append, open};
 use crate::common::PARENT;
@@ -21,13 +21,8 @@ fn move_after_power_loss(disk: &TestDisk) -> (Arc<SimStorage>, Vec<u8>) {
     let complete = disk.storage.read_small(&segment).unwrap().unwrap();
 
     let storage = disk.crash();
-    let target = Path::new(OTHER).join("t-0");
     storage.create_dir(Path::new(OTHER)).unwrap();
-    storage.create_dir(&target).unwrap();
-    for entry in storage.list(log.dir()).unwrap() {
-        let content = storage.read_small(&entry.path).unwrap().unwrap();
-        storage.replace_small(&target.join(entry.name), &content).unwrap();
-    }
+    copy_dir(&storage, log.dir(), &Path::new(OTHER).join("t-0"));
     storage.remove_dir_all(log.dir()).unwrap();
     for dir in [".", PARENT, OTHER] {
         storage.sync_dir(Path::new(dir)).unwrap();
@@ -35,6 +30,14 @@ fn move_after_power_loss(disk: &TestDisk) -> (Arc<SimStorage>, Vec<u8>) {
 
     assert!(moved_segment(&storage).len() < complete.len());
     (storage, complete)
+}
+
+fn copy_dir(storage: &SimStorage, from: &Path, to: &Path) {
+    storage.create_dir(to).unwrap();
+    for entry in storage.list(from).unwrap() {
+        let content = storage.read_small(&entry.path).unwrap().unwrap();
+        storage.replace_small(&to.join(entry.name), &content).unwrap();
+    }
 }
 
 fn replay(storage: &Arc<SimStorage>) -> Result<LogDirectory<SimStorage>, DirectoryError> {
@@ -93,23 +96,47 @@ fn replay_follows_no_marker_without_a_journal_id() {
 }
 
 #[test]
-fn journal_is_kept_if_the_new_directory_fails() {
+fn replay_follows_the_partition_despite_the_rest_of_an_interrupted_move() {
+    for removed in [".log", ".journal", ".metadata"] {
+        let (storage, complete) = move_after_power_loss(&TestDisk::new());
+        let remnant = Path::new(PARENT).join("t-0");
+        copy_dir(&storage, &Path::new(OTHER).join("t-0"), &remnant);
+        let entries = storage.list(&remnant).unwrap();
+        let entry = entries.iter().find(|entry| entry.name.ends_with(removed)).unwrap();
+        storage.remove_file(&entry.path).unwrap();
+
+        replay(&storage).unwrap();
+
+        assert_eq!(moved_segment(&storage), complete, "{removed}");
+    }
+}
+
+#[test]
+fn failure_of_a_directory_without_the_partition_does_not_fail_the_replay() {
+    let (storage, complete) = move_after_power_loss(&TestDisk::new());
+    storage.inject(Fault::on(Operation::List).path_ending("empty/t-0"));
+
+    replay(&storage).unwrap();
+
+    assert_eq!(moved_segment(&storage), complete);
+}
+
+#[test]
+fn replay_can_be_repeated_after_an_error_in_the_moved_log() {
     let faults = [
-        (Operation::List, "other/t-0"),
-        (Operation::Write, MOVED_SEGMENT),
-        (Operation::Sync, MOVED_SEGMENT),
+        Fault::on(Operation::List).path_ending("other/t-0").out_of_descriptors().persistent(),
+        Fault::on(Operation::Write).path_ending(MOVED_SEGMENT),
+        Fault::on(Operation::Sync).path_ending(MOVED_SEGMENT),
     ];
 
-    for (operation, path) in faults {
+    for fault in faults {
         let (storage, complete) = move_after_power_loss(&TestDisk::new());
-        storage.inject(Fault::on(operation).path_ending(path));
-
-        let error = replay(&storage).unwrap_err().to_string();
-        assert!(error.contains(MOVED_SEGMENT), "{operation:?}: {error}");
+        storage.inject(fault.clone());
+        assert!(replay(&storage).is_err(), "{fault:?}");
 
         let after = Arc::new(storage.crash(CrashMode::Nothing));
         replay(&after).unwrap();
-        assert_eq!(moved_segment(&after), complete, "{operation:?}");
+        assert_eq!(moved_segment(&after), complete, "{fault:?}");
     }
 }
 
@@ -117,9 +144,9 @@ fn journal_is_kept_if_the_new_directory_fails() {
 fn log_keeps_its_marker_if_the_replay_cannot_find_it() {
     let (storage, _) = move_after_power_loss(&TestDisk::new());
 
-    let journal = open(&storage).unwrap().journal_id();
+    let directory = open(&storage).unwrap();
 
     let entries = storage.list(&Path::new(OTHER).join("t-0")).unwrap();
-    let found = entries.iter().find_map(|entry| ottla_log::JournalId::of_marker(&entry.name));
-    assert!(found.is_some() && found == journal, "{found:?}, {journal:?}");
+    let found = entries.iter().find_map(|entry| JournalId::of_marker(&entry.name));
+    assert!(found.is_some() && found == directory.journal_id(), "{found:?}");
 }

@@ -114,12 +114,12 @@ impl<S: Storage> DataDir<S> {
 
     /// The log is served nevertheless, because it may have been rescued from a failed disk.
     fn report_unreplayed_journal(&self, log: &PartitionLog<S>, report: &RecoveryReport) {
-        let Some(journal) = report.journal else { return };
-        let is_own = self.log.as_ref().and_then(|dir| dir.journal_id()) == Some(journal);
+        let own_journal = self.log.as_ref().and_then(|dir| dir.journal_id());
 
-        if !is_own && !self.replayed_journals.contains(&journal) {
-            tracing::warn!(partition = %log.topic_partition(), end = %log.end_offset(), "the log was moved here without a clean shutdown, and the journal of its \
-                 old log directory is not available; acknowledged records after its end offset may be lost, unless another replica has them");
+        if report.journal.is_some() && report.journal != own_journal {
+            tracing::warn!(partition = %log.topic_partition(), end = %log.end_offset(), "the log was not closed cleanly, and last used the journal of \
+                 another log directory. If it was moved here after a power loss or a disk failure, acknowledged records after its end \
+                 offset may be lost, unless another replica has them");
         }
     }
 

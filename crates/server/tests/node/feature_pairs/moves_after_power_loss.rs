@@ -7,10 +7,10 @@ use anyhow::{Result, bail, ensure};
 use ottla_testkit::{Node, NodeOptions, TempDir, files_below};
 use serde_json::json;
 
-use crate::support::running_node;
+use crate::support::{run_ottla, running_node};
 
 const PARTITIONS: usize = 16;
-const WARNING: &str = "the journal of its old log directory is not available";
+const WARNING: &str = "last used the journal of another log directory";
 
 /// A stopped node, after the power loss and the move.
 struct MovedLog {
@@ -97,6 +97,12 @@ fn journal_is_replayed_into_the_moved_log() -> Result<()> {
         ensure!(error.to_string().contains("the journal of another log directory"), "{error}");
     }
 
+    let verified = run_ottla(&["log", "verify", &moved.new_log_dir.display().to_string()])?;
+    ensure!(
+        verified.stderr.matches("the journal of another log directory").count() == 1,
+        "{verified:?}"
+    );
+
     moved.node.restart()?;
     moved.node.wait_for_log("moved_partitions=1", 1)?;
     ensure!(moved.has_record()?);
@@ -127,6 +133,24 @@ fn broker_warns_if_the_old_directory_is_gone() -> Result<()> {
     moved.node.wait_for_log(WARNING, 1)?;
     ensure!(!moved.has_record()?);
     Ok(())
+}
+
+#[test]
+fn replay_of_a_later_journal_does_not_hide_the_loss() -> Result<()> {
+    simulated!();
+
+    let mut moved = MovedLog::new()?;
+    let old_log_dir = moved.new_log_dir.with_file_name("a");
+    let log = moved.new_log_dir.join(format!("t-{}", moved.partition));
+    let elsewhere = moved.new_log_dir.with_file_name("elsewhere");
+    std::fs::rename(&log, &elsewhere)?;
+    moved.node.ottla(&format!("storage info -c {}", moved.node.properties_file().display()), "")?;
+
+    std::fs::create_dir(old_log_dir.join("ottla-journal"))?;
+    std::fs::rename(&elsewhere, &log)?;
+    moved.node.restart()?;
+    moved.node.wait_for_log("replayed the journal after a crash", 1)?;
+    moved.node.wait_for_log(WARNING, 1)
 }
 
 #[test]
