@@ -81,7 +81,7 @@ impl RestorePlan {
             .iter()
             .map(|it| TopicId(it.id))
             .chain(catalog.partitions().map(|(it, _)| it.topic_id));
-        let source = Source::find(store, options, &own.collect(), reporter).await?;
+        let source = Source::find(admin, store, options, own.collect(), reporter).await?;
         describe_source(&source, reporter);
 
         let plan = Plan::new(admin, store, &source, options, &existing, &catalog, reporter).await?;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_client::Admin;
 use ottla_tier::{
     Backup, METADATA_TOPIC, ManifestKey, ObjectStore as _, TopicBackup, split_directory,
     superseded_manifest,
@@ -75,9 +76,10 @@ impl<'a> TopicDirectory<'a> {
 impl Source {
     /// `own` are the ids of this cluster's topics, including deleted ones whose objects it is about to delete.
     pub(super) async fn find(
+        admin: &Admin,
         store: &Store,
         options: &RestoreOptions,
-        own: &BTreeSet<TopicId>,
+        mut own: BTreeSet<TopicId>,
         reporter: &dyn Reporter,
     ) -> Result<Self, Failure> {
         let requested_prefix = options.from.as_ref().unwrap_or(&store.layout.key_prefix);
@@ -89,6 +91,11 @@ impl Source {
         let mut listing = Listing::default();
         listing.add(store, requested_prefix).await?;
         let Listing { manifests, others: keys } = &listing;
+
+        // The listing can have objects of topics that are newer than `own`. For example, a cluster that has just started
+        // creates its metadata topic, and writes a backup with that topic's id.
+        let topics = admin.client().metadata(None, false).await?.topics;
+        own.extend(topics.iter().map(|topic| TopicId(topic.id)));
 
         // As in ottla.tier.url, the slash after a prefix is optional.
         let with_slash = format!("{requested_prefix}/");
@@ -109,7 +116,7 @@ impl Source {
             }
         }
 
-        let not_in_backup = directories_without_backup(manifests, backup.as_ref(), &prefix, own);
+        let not_in_backup = directories_without_backup(manifests, backup.as_ref(), &prefix, &own);
         if backup.is_none() && not_in_backup.is_empty() {
             let hint = if own_backups.is_empty() {
                 "Check the bucket in the file, and give the path of the other cluster's ottla.tier.url with --from."
@@ -123,7 +130,7 @@ impl Source {
 
         let backup =
             select_topics(backup, &not_in_backup, &prefix, manifests, &options.topics, reporter)?;
-        reject_own_objects(&backup, own)?;
+        reject_own_objects(&backup, &own)?;
 
         let mut source = Self { backup, listing, schemas: schemas.unwrap_or_default() };
         source.complete(store, requested_prefix, options, reporter).await?;
