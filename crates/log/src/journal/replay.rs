@@ -245,7 +245,7 @@ impl<'a, S: Storage> JournalReplayer<'a, S> {
         let Some(journal) = incarnation.and_then(JournalId::of_incarnation) else {
             return Ok(listing);
         };
-        if listing.topic.is_some() && listing.has_segment_in(journal) {
+        if listing.has_segment_in(journal) {
             return Ok(listing);
         }
         let Some(dir) = self.find_in_others(partition, journal)? else { return Ok(listing) };

@@ -97,7 +97,7 @@ fn replay_follows_no_marker_without_a_journal_id() {
 
 #[test]
 fn replay_follows_the_partition_despite_the_rest_of_an_interrupted_move() {
-    for removed in [".log", ".journal", ".metadata"] {
+    for removed in [".log", ".journal"] {
         let (storage, complete) = move_after_power_loss(&TestDisk::new());
         let remnant = Path::new(PARENT).join("t-0");
         copy_dir(&storage, &Path::new(OTHER).join("t-0"), &remnant);
@@ -109,6 +109,20 @@ fn replay_follows_the_partition_despite_the_rest_of_an_interrupted_move() {
 
         assert_eq!(moved_segment(&storage), complete, "{removed}");
     }
+}
+
+/// Incarnation numbers restart with the node, so the copy could be a backup from an earlier run.
+#[test]
+fn copy_takes_no_entries_from_a_log_that_has_the_segment_and_its_marker() {
+    let (storage, complete) = move_after_power_loss(&TestDisk::new());
+    let original = Path::new(PARENT).join("t-0");
+    copy_dir(&storage, &Path::new(OTHER).join("t-0"), &original);
+    storage.remove_file(&original.join("partition.metadata")).unwrap();
+
+    replay(&storage).unwrap();
+
+    let segment = storage.read_small(&original.join("00000000000000000000.log")).unwrap();
+    assert_eq!(segment, Some(complete));
 }
 
 #[test]
