@@ -26,7 +26,7 @@ pub(crate) struct RepairArgs {
     #[arg(long)]
     dry_run: bool,
     /// Truncate the log at the first corrupt batch, losing all later records; the bytes are saved in .quarantine files.
-    /// Keep a log that lacks segments, or the records in another log directory's journal, as it is.
+    /// Keep a log that lacks segments as it is. Give up a moved log's records in its old directory's journal.
     /// Also open a tiered log whose lost snapshots and indexes can expose aborted records
     #[arg(long)]
     accept_damage: bool,
