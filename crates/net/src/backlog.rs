@@ -47,14 +47,18 @@ impl BacklogCoalescer {
     }
 
     /// When to release an incomplete group. While earlier requests are pending, the client may be unable to send.
+    /// `last_traffic` is `None` if it is unknown.
     pub(crate) fn deadline(
         first_arrival: Instant,
-        last_traffic: Instant,
+        last_traffic: Option<Instant>,
         pending: usize,
     ) -> Instant {
         let limit = first_arrival + HOLD_MAX;
 
-        if pending > 0 { limit } else { limit.min(last_traffic + PAUSE_MAX) }
+        match last_traffic {
+            Some(last_traffic) if pending == 0 => limit.min(last_traffic + PAUSE_MAX),
+            _ => limit,
+        }
     }
 
     /// Call it when a group is released at its deadline.
@@ -132,14 +136,22 @@ mod tests {
     fn trickling_client_cannot_extend_the_wait() {
         let start = Instant::now();
 
-        assert_eq!(BacklogCoalescer::deadline(start, start + HOLD_MAX, 0), start + HOLD_MAX);
+        assert_eq!(BacklogCoalescer::deadline(start, Some(start + HOLD_MAX), 0), start + HOLD_MAX);
     }
 
     #[test]
     fn client_that_waits_for_responses_has_not_paused() {
         let start = Instant::now();
-        let waits = [0, 1].map(|pending| BacklogCoalescer::deadline(start, start, pending) - start);
+        let waits =
+            [0, 1].map(|pending| BacklogCoalescer::deadline(start, Some(start), pending) - start);
 
         assert_eq!(waits, [PAUSE_MAX, HOLD_MAX]);
+    }
+
+    #[test]
+    fn unknown_traffic_is_no_pause() {
+        let start = Instant::now();
+
+        assert_eq!(BacklogCoalescer::deadline(start, None, 0), start + HOLD_MAX);
     }
 }

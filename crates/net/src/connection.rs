@@ -6,6 +6,7 @@
 //! while the in-flight limit is reached, and while the memory budget is exhausted.
 
 mod dedicated_thread;
+mod frame_watermark;
 mod held_requests;
 
 use std::collections::VecDeque;
@@ -26,6 +27,7 @@ use tokio::time::{Instant, Sleep};
 
 use self::dedicated_thread::CompleteWindow;
 pub(crate) use self::dedicated_thread::dedicated_threads_max;
+use self::frame_watermark::FrameWatermark;
 use self::held_requests::HeldRequests;
 use crate::backlog::BacklogCoalescer;
 use crate::blocking::set_may_block;
@@ -137,6 +139,7 @@ pub(crate) struct Connection<S: Service> {
     session: Option<S::Session>,
     stream: Transport,
     reader: FrameReader,
+    frame_watermark: FrameWatermark,
     coalescer: Coalescer,
     backlog: BacklogCoalescer,
     /// These requests follow those in `slots`.
@@ -190,6 +193,7 @@ impl<S: Service> Connection<S> {
         Self {
             session: Some(shared.service.open(&context)),
             reader: FrameReader::new(Arc::clone(&shared.pool)),
+            frame_watermark: FrameWatermark::Unused,
             coalescer: Coalescer::default(),
             backlog: BacklogCoalescer::default(),
             held: None,
@@ -255,8 +259,10 @@ impl<S: Service> Connection<S> {
 
     /// Releases the request memory. After a rejection or a shutdown, lingers so that the peer gets the last response.
     async fn close(&mut self, close_reason: &CloseReason) {
-        // If this fails, lingering only lasts until its timeout.
+        // If these fail, lingering only lasts until its timeout.
         let _ = self.set_low_watermark(1);
+        let _ = self.reset_frame_watermark();
+
         self.close_session();
         self.waiting_for_budget = None;
         self.reader = FrameReader::new(Arc::clone(&self.shared.pool));
@@ -329,6 +335,8 @@ impl<S: Service> Connection<S> {
 
         match outcome {
             Ok(ReadOutcome::Blocked) if is_reading && self.waiting_for_budget.is_none() => {
+                self.update_frame_watermark()?;
+
                 let has_released = self.poll_held(cx)?;
                 Ok(if has_released { ReadOutcome::Progress } else { ReadOutcome::Blocked })
             }
@@ -489,6 +497,7 @@ impl<S: Service> Connection<S> {
                 Ok(ReadStep::Frame(frame, memory)) => {
                     has_read_frame = true;
                     self.partial_frame = None;
+                    self.reset_frame_watermark()?;
 
                     let is_last = if let Some(kind) = self.group_kind_for(&frame) {
                         self.hold(kind, frame, memory)?
@@ -627,6 +636,7 @@ impl<S: Service> Connection<S> {
                 self.partial_frame = None;
             }
 
+            let deadline = self.frame_watermark.adjust_deadline(deadline);
             if deadline < self.timer.deadline() {
                 self.timer.as_mut().reset(deadline);
             }
@@ -637,6 +647,13 @@ impl<S: Service> Connection<S> {
             let now = Instant::now();
             if now < deadline {
                 self.timer.as_mut().reset(deadline);
+                continue;
+            }
+
+            if self.frame_watermark.is_raised() {
+                if let Err(error) = self.expire_frame_watermark(now) {
+                    return Poll::Ready(CloseReason::Io(error));
+                }
                 continue;
             }
 

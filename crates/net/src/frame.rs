@@ -117,6 +117,11 @@ impl FrameReader {
         self.large.as_ref().map_or(self.chunk.len(), |large| large.data.len())
     }
 
+    /// The bytes that an incomplete large frame can take before it is complete or needs more memory; 0 if there is none.
+    pub(crate) fn large_frame_free_bytes(&self) -> usize {
+        self.large.as_ref().map_or(0, |large| large.capacity - large.data.len())
+    }
+
     /// Sets whether the caller keeps the returned frames until more have arrived. They then share one wide buffer, which
     /// stays charged to the budget.
     pub(crate) fn set_collecting(&mut self, is_collecting: bool) {

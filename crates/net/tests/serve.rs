@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::io::Write;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_codec::{FileRange, Part, Parts};
@@ -393,6 +393,99 @@ async fn trickling_frame_releases_its_memory() {
     assert_eq!(fixture.server.budget().used(), 0);
 }
 
+/// More than the read buffer takes.
+const LARGE_FRAME_LEN: usize = 400_000;
+const FIRST_PART_LEN: usize = 40_000;
+/// How long a large frame can go unread.
+const WATERMARK_WAIT: Duration = Duration::from_millis(100);
+
+/// A connection whose second large frame has begun to arrive. The first has earned it a buffer of its whole size.
+struct LargeUpload {
+    fixture: TestServer,
+    peer: Peer,
+    unsent: Bytes,
+    sent_bytes: usize,
+    start: Instant,
+}
+
+impl LargeUpload {
+    async fn start(options: ServerOptions) -> Self {
+        let fixture = start_server(&[], options);
+        let peer = fixture.connect_peer().await;
+        peer.0.set_nodelay(true).unwrap();
+
+        let mut frame = i32::try_from(LARGE_FRAME_LEN - 4).unwrap().to_be_bytes().to_vec();
+        frame.extend_from_slice(b"0001big 0 ");
+        frame.resize(LARGE_FRAME_LEN, b'x');
+
+        let unsent = frame.repeat(2).into();
+        let mut upload = Self { fixture, peer, unsent, sent_bytes: 0, start: Instant::now() };
+        upload.send(LARGE_FRAME_LEN).await;
+        assert_eq!(upload.peer.read_response().await.unwrap(), "");
+
+        upload.start = Instant::now();
+        upload.send(FIRST_PART_LEN).await;
+        upload
+    }
+
+    /// Also lets the server, which shares this thread, react.
+    async fn send(&mut self, len: usize) {
+        self.peer.0.write_all(&self.unsent.split_to(len)).await.unwrap();
+        self.sent_bytes += len;
+
+        for _ in 0..10 {
+            tokio::task::yield_now().await;
+        }
+    }
+
+    fn unread_bytes(&self) -> usize {
+        let received_bytes = self.fixture.server.stats().snapshot().received_bytes;
+
+        self.sent_bytes - usize::try_from(received_bytes).unwrap()
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn large_frame_wakes_the_server_for_its_last_byte_but_not_for_each_part() {
+    // On a loaded machine, the wait can expire first.
+    for _ in 0..100 {
+        let mut upload = LargeUpload::start(ServerOptions::default()).await;
+        upload.send(1000).await;
+        let unread_bytes = upload.unread_bytes();
+
+        while !upload.unsent.is_empty() {
+            upload.send(upload.unsent.len().div_ceil(3)).await;
+        }
+        assert_eq!(upload.peer.read_response().await.unwrap(), "");
+
+        if unread_bytes == 1000 && upload.start.elapsed() < WATERMARK_WAIT {
+            return;
+        }
+    }
+    panic!("the server read a small part, or the frame only after the wait");
+}
+
+#[tokio::test]
+async fn small_request_after_a_large_frame_gets_its_response() {
+    let mut upload = LargeUpload::start(ServerOptions::default()).await;
+    upload.send(upload.unsent.len()).await;
+    assert_eq!(upload.peer.read_response().await.unwrap(), "");
+
+    upload.peer.send(&["small"]).await;
+    assert_eq!(upload.peer.read_response().await.unwrap(), "small");
+}
+
+#[tokio::test]
+async fn stall_timeout_expires_only_after_unread_bytes_have_been_read() {
+    let mut upload = LargeUpload::start(options(|o| o.stall_max = WATERMARK_WAIT / 2)).await;
+    upload.send(1000).await;
+
+    assert_eq!(upload.peer.read_response().await, None);
+    assert_eq!(upload.unread_bytes(), 0);
+    assert_eq!(upload.fixture.server.budget().used(), 0);
+}
+
 #[tokio::test]
 async fn connections_per_ip_are_limited() {
     let mut fixture = start_server(&[], options(|o| o.connections.per_ip_max = 1));
@@ -514,7 +607,7 @@ async fn throttled_client_gets_its_response_and_is_then_muted() {
         options(|options| (options.idle_max, options.stall_max) = (short, short)),
     );
     let mut peer = fixture.connect_peer().await;
-    let start = std::time::Instant::now();
+    let start = Instant::now();
     peer.send(&["pause 400", "next"]).await;
     assert_eq!(peer.read_response().await.unwrap(), "pause 400");
     assert_eq!(fixture.events.recv().await.unwrap(), "pause 400");

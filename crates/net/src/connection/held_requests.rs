@@ -76,6 +76,10 @@ impl HeldRequests {
         self.arrivals.push(arrival);
     }
 
+    pub(super) fn is_burst(&self) -> bool {
+        self.kind == GroupKind::Burst
+    }
+
     pub(super) fn last_frame(&self) -> Option<&Bytes> {
         self.frames.last()
     }
@@ -193,7 +197,7 @@ impl<S: Service> Connection<S> {
         let restored = self.set_low_watermark(1);
         let Some(held) = self.held.take() else { return Ok(false) };
 
-        if held.kind == GroupKind::Burst {
+        if held.is_burst() {
             self.reader.set_collecting(false);
         }
 
@@ -210,11 +214,11 @@ impl<S: Service> Connection<S> {
         let Some(held) = &mut self.held else { return Ok(false) };
 
         if held.kind == GroupKind::Backlog {
-            held.deadline = BacklogCoalescer::deadline(
-                held.waiting_since,
-                self.last_progress,
-                self.slots.len(),
-            );
+            // Bytes below the watermark are not seen.
+            let last_traffic = (!self.frame_watermark.is_raised()).then_some(self.last_progress);
+
+            held.deadline =
+                BacklogCoalescer::deadline(held.waiting_since, last_traffic, self.slots.len());
             if !held.is_past_deadline(&self.stream, cx) {
                 return Ok(false);
             }

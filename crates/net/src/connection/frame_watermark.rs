@@ -1,0 +1,103 @@
+//! Lets a connection sleep until a large frame has arrived, instead of waking it for each part. See
+//! `docs/decisions/request-coalescing.md`.
+
+use std::io;
+use std::os::fd::AsFd as _;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Connection;
+use super::held_requests::{HeldRequests, limit_low_watermark};
+use crate::service::Service;
+use crate::transport::Transport;
+
+/// Fewer bytes usually arrive at once.
+const MISSING_BYTES_MIN: usize = 64 << 10;
+/// A larger frame is still copied while the rest of it arrives.
+const WATERMARK_MAX: u32 = 1 << 20;
+/// The timeouts cannot see bytes below the watermark, so a slower frame is read as it arrives.
+const WAIT_MAX: Duration = Duration::from_millis(100);
+
+/// The socket's receive low watermark for the frame that is arriving.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum FrameWatermark {
+    #[default]
+    Unused,
+    Raised {
+        bytes: u32,
+        until: Instant,
+    },
+    /// It stays at 1 for the rest of the frame. No timeout expires before `grace_end`, so that the bytes that have arrived
+    /// in the meantime are read first.
+    Expired {
+        grace_end: Instant,
+    },
+}
+
+impl FrameWatermark {
+    pub(super) fn is_raised(self) -> bool {
+        matches!(self, Self::Raised { .. })
+    }
+
+    /// When the connection's timer must fire, given the deadline of its timeouts.
+    pub(super) fn adjust_deadline(self, deadline: Instant) -> Instant {
+        match self {
+            Self::Unused => deadline,
+            Self::Raised { until, .. } => until,
+            Self::Expired { grace_end } => deadline.max(grace_end),
+        }
+    }
+}
+
+impl<S: Service> Connection<S> {
+    /// Call it when nothing more can be read. The watermark never exceeds the bytes that the frame lacks.
+    pub(super) fn update_frame_watermark(&mut self) -> io::Result<()> {
+        let missing = self.reader.large_frame_free_bytes();
+        let (current, until) = match self.frame_watermark {
+            FrameWatermark::Raised { bytes, until } => (bytes, until),
+            FrameWatermark::Unused
+                if missing >= MISSING_BYTES_MIN && self.may_raise_watermark() =>
+            {
+                (1, self.last_progress + WAIT_MAX)
+            }
+            FrameWatermark::Unused | FrameWatermark::Expired { .. } => return Ok(()),
+        };
+
+        let wanted = u32::try_from(missing).unwrap_or(u32::MAX).clamp(1, WATERMARK_MAX);
+        let bytes = limit_low_watermark(wanted, self.stream.as_fd());
+        if bytes == current {
+            return Ok(());
+        }
+
+        match self.stream.set_low_watermark(bytes) {
+            Ok(()) => self.frame_watermark = FrameWatermark::Raised { bytes, until },
+            // Raising it only saves wake-ups, so a system that rejects that needs no error.
+            Err(_) if bytes > current => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// TLS decrypts a frame while the rest arrives. A burst and a dedicated thread set the watermark themselves.
+    fn may_raise_watermark(&self) -> bool {
+        matches!(self.stream, Transport::Plain(_))
+            && self.thread_permit.is_none()
+            && !self.held.as_deref().is_some_and(HeldRequests::is_burst)
+    }
+
+    /// Call it when a frame is complete, or no more will be read.
+    pub(super) fn reset_frame_watermark(&mut self) -> io::Result<()> {
+        if std::mem::take(&mut self.frame_watermark).is_raised() {
+            self.stream.set_low_watermark(1)?;
+        }
+        Ok(())
+    }
+
+    /// Call it when the timer has fired at the deadline of a raised watermark.
+    pub(super) fn expire_frame_watermark(&mut self, now: Instant) -> io::Result<()> {
+        self.reset_frame_watermark()?;
+        self.frame_watermark = FrameWatermark::Expired { grace_end: now + WAIT_MAX };
+        Ok(())
+    }
+}
