@@ -6,6 +6,7 @@
 
 use std::future::Future;
 use std::io;
+use std::os::fd::AsFd as _;
 use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
@@ -38,7 +39,10 @@ pub(crate) async fn wait_for_peer_close(
 
 /// The lingering close during server shutdown: it has a shorter timeout, and is skipped if there is no unread input.
 pub(crate) async fn linger_on_shutdown(stream: &mut Transport) {
-    let has_input = stream.tcp().is_some_and(|tcp| matches!(tcp.try_read(&mut [0]), Ok(1)));
+    // The runtime has not been notified of bytes that arrived below a low watermark, so this asks the kernel.
+    let read_byte = |socket| ottla_sys::receive(socket, &mut [0].as_mut_slice());
+    let has_input = stream.tcp().is_some_and(|tcp| matches!(read_byte(tcp.as_fd()), Ok(1)));
+
     if !has_input || stream.shutdown().await.is_err() {
         return;
     }

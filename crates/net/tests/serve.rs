@@ -95,6 +95,14 @@ struct TestServer {
 const FILE_LEN: usize = 600_000;
 
 fn start_server(gates: &[&'static str], options: ServerOptions) -> TestServer {
+    start_server_on(ListenerOptions::new("TEST", "127.0.0.1", 0), gates, options)
+}
+
+fn start_server_on(
+    listener: ListenerOptions,
+    gates: &[&'static str],
+    options: ServerOptions,
+) -> TestServer {
     let mut file = tempfile();
     let content: Vec<u8> = (0..FILE_LEN).map(|at| u8::try_from(at % 251).unwrap()).collect();
     file.write_all(&content).unwrap();
@@ -107,7 +115,7 @@ fn start_server(gates: &[&'static str], options: ServerOptions) -> TestServer {
     }
     let service =
         ScriptedService { events: event_sender, gates: Mutex::new(waits), file: Arc::new(file) };
-    let listener = BoundListener::bind(ListenerOptions::new("TEST", "127.0.0.1", 0)).unwrap();
+    let listener = BoundListener::bind(listener).unwrap();
     let port = listener.address().port();
     let server = Server::start(vec![listener], Arc::new(service), options);
     TestServer { server, port, events, gates: open }
@@ -395,40 +403,62 @@ async fn trickling_frame_releases_its_memory() {
 
 /// More than the read buffer takes.
 const LARGE_FRAME_LEN: usize = 400_000;
-const FIRST_PART_LEN: usize = 40_000;
+/// Enough for a low watermark, which still fits the largest receive buffer that Linux allows by default.
+const MISSING_LEN: usize = 160_000;
+const SMALL_PART_LEN: usize = 1000;
 /// How long a large frame can go unread.
 const WATERMARK_WAIT: Duration = Duration::from_millis(100);
 
-/// A connection whose second large frame has begun to arrive. The first has earned it a buffer of its whole size.
+/// Its response is empty.
+fn large_frame() -> Bytes {
+    let mut frame = i32::try_from(LARGE_FRAME_LEN - 4).unwrap().to_be_bytes().to_vec();
+    frame.extend_from_slice(b"0001big 0 ");
+    frame.resize(LARGE_FRAME_LEN, b'x');
+
+    frame.into()
+}
+
+/// A client that sends large frames in parts. The server shares its thread.
 struct LargeUpload {
     fixture: TestServer,
     peer: Peer,
     unsent: Bytes,
     sent_bytes: usize,
-    start: Instant,
 }
 
 impl LargeUpload {
-    async fn start(options: ServerOptions) -> Self {
-        let fixture = start_server(&[], options);
+    /// Also sends a first frame, after which the server allocates the whole buffer for the next ones.
+    async fn connect(receive_buffer: usize, options: ServerOptions) -> Self {
+        let mut listener = ListenerOptions::new("TEST", "127.0.0.1", 0);
+        listener.receive_buffer = Some(receive_buffer);
+
+        let fixture = start_server_on(listener, &[], options);
         let peer = fixture.connect_peer().await;
         peer.0.set_nodelay(true).unwrap();
 
-        let mut frame = i32::try_from(LARGE_FRAME_LEN - 4).unwrap().to_be_bytes().to_vec();
-        frame.extend_from_slice(b"0001big 0 ");
-        frame.resize(LARGE_FRAME_LEN, b'x');
-
-        let unsent = frame.repeat(2).into();
-        let mut upload = Self { fixture, peer, unsent, sent_bytes: 0, start: Instant::now() };
+        let mut upload = Self { fixture, peer, unsent: large_frame(), sent_bytes: 0 };
         upload.send(LARGE_FRAME_LEN).await;
-        assert_eq!(upload.peer.read_response().await.unwrap(), "");
-
-        upload.start = Instant::now();
-        upload.send(FIRST_PART_LEN).await;
+        upload.finish_frame().await;
         upload
     }
 
-    /// Also lets the server, which shares this thread, react.
+    /// Sends most of a frame, and then a small part.
+    async fn begin_frame(&mut self) {
+        self.unsent = large_frame();
+        self.send(LARGE_FRAME_LEN - MISSING_LEN).await;
+        self.send(SMALL_PART_LEN).await;
+    }
+
+    /// Sends ever smaller parts, down to single bytes.
+    async fn finish_frame(&mut self) {
+        while !self.unsent.is_empty() {
+            self.send(self.unsent.len().div_ceil(3)).await;
+        }
+
+        assert_eq!(self.peer.read_response().await.unwrap(), "");
+    }
+
+    /// Also lets the server react.
     async fn send(&mut self, len: usize) {
         self.peer.0.write_all(&self.unsent.split_to(len)).await.unwrap();
         self.sent_bytes += len;
@@ -443,23 +473,39 @@ impl LargeUpload {
 
         self.sent_bytes - usize::try_from(received_bytes).unwrap()
     }
+
+    async fn wait_until_all_is_read(&self) {
+        let mut tick = tokio::time::interval(Duration::from_millis(1));
+        let wait = async {
+            while self.unread_bytes() > 0 {
+                tick.tick().await;
+            }
+        };
+
+        tokio::time::timeout(TIMEOUT, wait).await.unwrap();
+    }
 }
 
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn large_frame_wakes_the_server_for_its_last_byte_but_not_for_each_part() {
+    let mut upload = LargeUpload::connect(1 << 20, ServerOptions::default()).await;
+
+    // A slow frame must not affect later ones.
+    upload.begin_frame().await;
+    upload.wait_until_all_is_read().await;
+    upload.finish_frame().await;
+
     // On a loaded machine, the wait can expire first.
     for _ in 0..100 {
-        let mut upload = LargeUpload::start(ServerOptions::default()).await;
-        upload.send(1000).await;
+        let start = Instant::now();
+        upload.begin_frame().await;
         let unread_bytes = upload.unread_bytes();
+        upload.finish_frame().await;
 
-        while !upload.unsent.is_empty() {
-            upload.send(upload.unsent.len().div_ceil(3)).await;
-        }
-        assert_eq!(upload.peer.read_response().await.unwrap(), "");
-
-        if unread_bytes == 1000 && upload.start.elapsed() < WATERMARK_WAIT {
+        if unread_bytes >= SMALL_PART_LEN && start.elapsed() < WATERMARK_WAIT {
+            upload.peer.send(&["small"]).await;
+            assert_eq!(upload.peer.read_response().await.unwrap(), "small");
             return;
         }
     }
@@ -467,23 +513,45 @@ async fn large_frame_wakes_the_server_for_its_last_byte_but_not_for_each_part() 
 }
 
 #[tokio::test]
-async fn small_request_after_a_large_frame_gets_its_response() {
-    let mut upload = LargeUpload::start(ServerOptions::default()).await;
-    upload.send(upload.unsent.len()).await;
-    assert_eq!(upload.peer.read_response().await.unwrap(), "");
+async fn small_receive_buffer_is_read_as_parts_arrive() {
+    let mut upload = LargeUpload::connect(100 << 10, ServerOptions::default()).await;
 
-    upload.peer.send(&["small"]).await;
-    assert_eq!(upload.peer.read_response().await.unwrap(), "small");
+    // On a loaded machine, the reads can take as long as the wait.
+    for _ in 0..100 {
+        let start = Instant::now();
+        upload.begin_frame().await;
+        upload.wait_until_all_is_read().await;
+
+        if start.elapsed() < WATERMARK_WAIT {
+            return;
+        }
+        upload.finish_frame().await;
+    }
+    panic!("the server left bytes in a small buffer");
 }
 
 #[tokio::test]
 async fn stall_timeout_expires_only_after_unread_bytes_have_been_read() {
-    let mut upload = LargeUpload::start(options(|o| o.stall_max = WATERMARK_WAIT / 2)).await;
-    upload.send(1000).await;
+    let options = options(|o| o.stall_max = WATERMARK_WAIT / 2);
+    let mut upload = LargeUpload::connect(1 << 20, options).await;
+    upload.begin_frame().await;
 
     assert_eq!(upload.peer.read_response().await, None);
     assert_eq!(upload.unread_bytes(), 0);
     assert_eq!(upload.fixture.server.budget().used(), 0);
+}
+
+#[tokio::test]
+async fn shutdown_does_not_reset_a_connection_with_an_unread_part() {
+    let mut upload = LargeUpload::connect(1 << 20, ServerOptions::default()).await;
+    upload.begin_frame().await;
+
+    let LargeUpload { fixture, mut peer, .. } = upload;
+    let shutdown = tokio::spawn(fixture.server.shutdown(TIMEOUT));
+    assert_eq!(peer.0.read(&mut [0]).await.unwrap(), 0);
+
+    drop(peer);
+    shutdown.await.unwrap();
 }
 
 #[tokio::test]

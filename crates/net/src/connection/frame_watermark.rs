@@ -1,4 +1,4 @@
-//! Lets a connection sleep until a large frame has arrived, instead of waking it for each part. See
+//! Lets a connection sleep until most of a large frame has arrived, instead of waking it for each part. See
 //! `docs/decisions/request-coalescing.md`.
 
 use std::io;
@@ -12,9 +12,12 @@ use super::held_requests::{HeldRequests, limit_low_watermark};
 use crate::service::Service;
 use crate::transport::Transport;
 
+/// The end of a frame is read as it arrives. With Nagle's algorithm, the client holds back up to one segment until the
+/// previous one is acknowledged, and a read can trigger that ACK.
+const TAIL_BYTES: usize = 64 << 10;
 /// Fewer bytes usually arrive at once.
-const MISSING_BYTES_MIN: usize = 64 << 10;
-/// A larger frame is still copied while the rest of it arrives.
+const WATERMARK_MIN: u32 = 64 << 10;
+/// Bounds the time that one read takes.
 const WATERMARK_MAX: u32 = 1 << 20;
 /// The timeouts cannot see bytes below the watermark, so a slower frame is read as it arrives.
 const WAIT_MAX: Duration = Duration::from_millis(100);
@@ -53,19 +56,13 @@ impl FrameWatermark {
 impl<S: Service> Connection<S> {
     /// Call it when nothing more can be read. The watermark never exceeds the bytes that the frame lacks.
     pub(super) fn update_frame_watermark(&mut self) -> io::Result<()> {
-        let missing = self.reader.large_frame_free_bytes();
         let (current, until) = match self.frame_watermark {
+            FrameWatermark::Unused => (1, self.last_progress + WAIT_MAX),
             FrameWatermark::Raised { bytes, until } => (bytes, until),
-            FrameWatermark::Unused
-                if missing >= MISSING_BYTES_MIN && self.may_raise_watermark() =>
-            {
-                (1, self.last_progress + WAIT_MAX)
-            }
-            FrameWatermark::Unused | FrameWatermark::Expired { .. } => return Ok(()),
+            FrameWatermark::Expired { .. } => return Ok(()),
         };
 
-        let wanted = u32::try_from(missing).unwrap_or(u32::MAX).clamp(1, WATERMARK_MAX);
-        let bytes = limit_low_watermark(wanted, self.stream.as_fd());
+        let bytes = self.wanted_frame_watermark().unwrap_or(1);
         if bytes == current {
             return Ok(());
         }
@@ -77,6 +74,17 @@ impl<S: Service> Connection<S> {
             Err(error) => return Err(error),
         }
         Ok(())
+    }
+
+    fn wanted_frame_watermark(&self) -> Option<u32> {
+        let before_tail = self.reader.large_frame_free_bytes().checked_sub(TAIL_BYTES)?;
+        let bytes = u32::try_from(before_tail).unwrap_or(u32::MAX).min(WATERMARK_MAX);
+        if bytes < WATERMARK_MIN || !self.may_raise_watermark() {
+            return None;
+        }
+
+        // Unread bytes narrow the TCP window, so a small buffer gets no watermark instead of a lower one.
+        (limit_low_watermark(bytes, self.stream.as_fd()) == bytes).then_some(bytes)
     }
 
     /// TLS decrypts a frame while the rest arrives. A burst and a dedicated thread set the watermark themselves.
