@@ -406,13 +406,15 @@ const LARGE_FRAME_LEN: usize = 400_000;
 /// Enough for a low watermark, which still fits the largest receive buffer that Linux allows by default.
 const MISSING_LEN: usize = 160_000;
 const SMALL_PART_LEN: usize = 1000;
+/// Below the in-flight limit.
+const ATTEMPTS: usize = 50;
 /// How long a large frame can go unread.
 const WATERMARK_WAIT: Duration = Duration::from_millis(100);
 
-/// Its response is empty.
+/// It has no response.
 fn large_frame() -> Bytes {
     let mut frame = i32::try_from(LARGE_FRAME_LEN - 4).unwrap().to_be_bytes().to_vec();
-    frame.extend_from_slice(b"0001big 0 ");
+    frame.extend_from_slice(b"0001nothing ");
     frame.resize(LARGE_FRAME_LEN, b'x');
 
     frame.into()
@@ -432,13 +434,23 @@ impl LargeUpload {
         let mut listener = ListenerOptions::new("TEST", "127.0.0.1", 0);
         listener.receive_buffer = Some(receive_buffer);
 
-        let fixture = start_server_on(listener, &[], options);
+        let fixture = start_server_on(listener, &["a"], options);
         let peer = fixture.connect_peer().await;
         peer.0.set_nodelay(true).unwrap();
 
         let mut upload = Self { fixture, peer, unsent: large_frame(), sent_bytes: 0 };
         upload.send(LARGE_FRAME_LEN).await;
         upload.finish_frame().await;
+        upload
+    }
+
+    /// Like [`Self::connect`], but a request stays pending until the gate `a` opens.
+    async fn with_pending_request(receive_buffer: usize, options: ServerOptions) -> Self {
+        let mut upload = Self::connect(receive_buffer, options).await;
+        upload.unsent = Bytes::from_static(b"\0\0\0\x0a0001wait a");
+        upload.send(upload.unsent.len()).await;
+
+        assert_eq!(upload.fixture.next_event().await, "wait a");
         upload
     }
 
@@ -455,7 +467,7 @@ impl LargeUpload {
             self.send(self.unsent.len().div_ceil(3)).await;
         }
 
-        assert_eq!(self.peer.read_response().await.unwrap(), "");
+        assert!(self.fixture.next_event().await.starts_with("nothing"));
     }
 
     /// Also lets the server react.
@@ -489,7 +501,7 @@ impl LargeUpload {
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn large_frame_wakes_the_server_for_its_last_byte_but_not_for_each_part() {
-    let mut upload = LargeUpload::connect(1 << 20, ServerOptions::default()).await;
+    let mut upload = LargeUpload::with_pending_request(1 << 20, ServerOptions::default()).await;
 
     // A slow frame must not affect later ones.
     upload.begin_frame().await;
@@ -497,7 +509,7 @@ async fn large_frame_wakes_the_server_for_its_last_byte_but_not_for_each_part() 
     upload.finish_frame().await;
 
     // On a loaded machine, the wait can expire first.
-    for _ in 0..100 {
+    for _ in 0..ATTEMPTS {
         let start = Instant::now();
         upload.begin_frame().await;
         let unread_bytes = upload.unread_bytes();
@@ -505,7 +517,7 @@ async fn large_frame_wakes_the_server_for_its_last_byte_but_not_for_each_part() 
 
         if unread_bytes >= SMALL_PART_LEN && start.elapsed() < WATERMARK_WAIT {
             upload.peer.send(&["small"]).await;
-            assert_eq!(upload.peer.read_response().await.unwrap(), "small");
+            assert_eq!(upload.fixture.next_event().await, "small");
             return;
         }
     }
@@ -514,10 +526,19 @@ async fn large_frame_wakes_the_server_for_its_last_byte_but_not_for_each_part() 
 
 #[tokio::test]
 async fn small_receive_buffer_is_read_as_parts_arrive() {
-    let mut upload = LargeUpload::connect(100 << 10, ServerOptions::default()).await;
+    let upload = LargeUpload::with_pending_request(100 << 10, ServerOptions::default()).await;
+    assert_parts_are_read_at_once(upload).await;
+}
 
+#[tokio::test]
+async fn frame_of_a_synchronous_client_is_read_as_parts_arrive() {
+    let upload = LargeUpload::connect(1 << 20, ServerOptions::default()).await;
+    assert_parts_are_read_at_once(upload).await;
+}
+
+async fn assert_parts_are_read_at_once(mut upload: LargeUpload) {
     // On a loaded machine, the reads can take as long as the wait.
-    for _ in 0..100 {
+    for _ in 0..ATTEMPTS {
         let start = Instant::now();
         upload.begin_frame().await;
         upload.wait_until_all_is_read().await;
@@ -527,13 +548,13 @@ async fn small_receive_buffer_is_read_as_parts_arrive() {
         }
         upload.finish_frame().await;
     }
-    panic!("the server left bytes in a small buffer");
+    panic!("the server read a part only after the wait");
 }
 
 #[tokio::test]
 async fn stall_timeout_expires_only_after_unread_bytes_have_been_read() {
     let options = options(|o| o.stall_max = WATERMARK_WAIT / 2);
-    let mut upload = LargeUpload::connect(1 << 20, options).await;
+    let mut upload = LargeUpload::with_pending_request(1 << 20, options).await;
     upload.begin_frame().await;
 
     assert_eq!(upload.peer.read_response().await, None);
@@ -543,8 +564,11 @@ async fn stall_timeout_expires_only_after_unread_bytes_have_been_read() {
 
 #[tokio::test]
 async fn shutdown_does_not_reset_a_connection_with_an_unread_part() {
-    let mut upload = LargeUpload::connect(1 << 20, ServerOptions::default()).await;
+    let mut upload = LargeUpload::with_pending_request(1 << 20, ServerOptions::default()).await;
     upload.begin_frame().await;
+
+    upload.fixture.open_gate("a");
+    assert_eq!(upload.peer.read_response().await.unwrap(), "wait a");
 
     let LargeUpload { fixture, mut peer, .. } = upload;
     let shutdown = tokio::spawn(fixture.server.shutdown(TIMEOUT));

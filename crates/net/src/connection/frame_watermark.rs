@@ -56,10 +56,13 @@ impl FrameWatermark {
 impl<S: Service> Connection<S> {
     /// Call it when nothing more can be read. The watermark never exceeds the bytes that the frame lacks.
     pub(super) fn update_frame_watermark(&mut self) -> io::Result<()> {
+        // The wait can add latency, which matters most to a client that sends one request at a time.
+        let is_pipelining = !self.slots.is_empty() || self.held.is_some();
+
         let (current, until) = match self.frame_watermark {
-            FrameWatermark::Unused => (1, self.last_progress + WAIT_MAX),
+            FrameWatermark::Unused if is_pipelining => (1, self.last_progress + WAIT_MAX),
             FrameWatermark::Raised { bytes, until } => (bytes, until),
-            FrameWatermark::Expired { .. } => return Ok(()),
+            FrameWatermark::Unused | FrameWatermark::Expired { .. } => return Ok(()),
         };
 
         let bytes = self.wanted_frame_watermark().unwrap_or(1);
