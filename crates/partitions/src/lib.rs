@@ -18,6 +18,7 @@ mod flusher;
 mod hang_monitor;
 mod housekeeping;
 mod io_throttle;
+mod log_dir_path;
 mod manager;
 mod mover;
 mod partition;
@@ -48,6 +49,7 @@ pub use fetcher::{
 };
 pub use hang_monitor::{HANG_CHECK_INTERVAL, HangMonitor};
 pub use housekeeping::{Housekeeping, HousekeepingTask};
+pub use log_dir_path::absolute_log_dir;
 pub use manager::{LastLeadershipGain, ReplicaManager};
 pub use mover::MoverThread;
 pub use ottla_log::Shortage;

@@ -84,7 +84,7 @@ pub enum Liveness {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Disk {
-    /// The path in `log.dirs`.
+    /// The path, as the broker reports it.
     pub path: String,
     /// Size of the file system; 0 if it is unknown.
     pub total_bytes: u64,

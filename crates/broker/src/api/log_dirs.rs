@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_codec::Str;
 use ottla_node_context::NodeContext;
-use ottla_partitions::{DirectoryView, MoveError, MoveView, ReplicaManager};
+use ottla_partitions::{DirectoryView, MoveError, MoveView, ReplicaManager, absolute_log_dir};
 use ottla_protocol::alter_replica_log_dirs_request::AlterReplicaLogDirsRequest;
 use ottla_protocol::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsResponse,
@@ -42,7 +42,7 @@ pub(crate) fn describe(
         .into_iter()
         .map(|view: DirectoryView| DescribeLogDirsResult {
             error_code: if view.offline { ErrorCode::KafkaStorageError.code() } else { 0 },
-            log_dir: Str::from(view.path),
+            log_dir: Str::from(absolute_log_dir(&view.path).display().to_string()),
             topics: Vec::new(),
             total_bytes: view.total_bytes,
             usable_bytes: view.usable_bytes,

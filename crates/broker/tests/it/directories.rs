@@ -460,6 +460,35 @@ async fn invalid_moves_are_rejected_in_kafkas_order() {
     broker.stop().await;
 }
 
+#[tokio::test]
+async fn log_directories_are_described_and_found_by_their_absolute_paths() {
+    let root = TempDir::new("directories").unwrap();
+    let [a, b] = ["a", "b"].map(|dir| path(root.path(), dir));
+    let broker = TestBroker::start_from(options_with_cordoned(
+        root.path(),
+        &["./a", "b/"],
+        &format!("{b}/"),
+    ))
+    .await;
+    broker.create_topic("orders", &[]).await;
+
+    let response = broker.client.send(&DescribeLogDirsRequest { topics: None }).await.unwrap();
+    let described = response.results.iter().map(|result| (&*result.log_dir, result.is_cordoned));
+    assert_eq!(Vec::from_iter(described), [(&*a, false), (&*b, true)]);
+
+    for spelling in [b.clone(), format!("{b}/"), path(root.path(), "./b")] {
+        let code = broker.alter_log_dir("orders", 0, &spelling).await;
+        assert_eq!(code, ErrorCode::InvalidReplicaAssignment, "{spelling} is cordoned");
+    }
+    for other in [String::new(), "b".to_owned(), format!("{b}/orders-0")] {
+        let code = broker.alter_log_dir("orders", 0, &other).await;
+        assert_eq!(code, ErrorCode::LogDirNotFound, "{other}");
+    }
+
+    assert_eq!(broker.alter_log_dir("orders", 0, &a).await, ErrorCode::None);
+    broker.stop().await;
+}
+
 /// KIP-1066, as in Kafka's CordonedLogDirsIntegrationTest.
 #[tokio::test]
 async fn a_broker_whose_directories_are_all_cordoned_gets_no_replicas() {

@@ -20,6 +20,7 @@ use ottla_types::{DirectoryId, ErrorCode, Offset, TopicPartition, Uuid};
 use super::data_dir::DataDir;
 use super::mover_signal::MoverSignal;
 use super::{Assignment, LogDirectories};
+use crate::absolute_log_dir;
 use crate::partition::{Partition, PartitionConfig};
 
 /// Why a replica cannot be moved.
@@ -183,7 +184,9 @@ impl<S: Storage> LogDirectories<S> {
         if future_dir_name(partition, Uuid::default()).len() > NAME_MAX {
             return Err(MoveError::NameTooLong);
         }
-        let dir_index = self.dirs.iter().position(|dir| dir.path == path);
+
+        let path = absolute_log_dir(path);
+        let dir_index = self.dirs.iter().position(|dir| absolute_log_dir(&dir.path) == path);
         let dir_index = dir_index.ok_or(MoveError::NoSuchDirectory)?;
         match self.dirs.get(dir_index) {
             Some(dir) if dir.is_offline() || dir.handle.is_hung() => Err(MoveError::Offline),

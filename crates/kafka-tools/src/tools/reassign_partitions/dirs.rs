@@ -1,6 +1,7 @@
 //! Looks up replicas' log directories, and moves replicas between log directories.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::time::Duration;
 
 use ottla_client::{Admin, TopicPartition};
@@ -83,14 +84,14 @@ fn move_status(replica: &Replica, target: &str, location: &ReplicaLocation) -> S
             "Partition {partition} is not found in any live log dir on broker {broker}. There is likely \
              an offline log directory on the broker."
         ),
-        (Some(current), None) if current == target => {
+        (Some(current), None) if Path::new(current) == Path::new(target) => {
             format!("Reassignment of replica {replica} completed successfully.")
         }
         (Some(current), None) => format!(
             "Partition {partition} on broker {broker} is not being moved from log dir {current} to \
              {target}."
         ),
-        (Some(_), Some(future)) if future == target => {
+        (Some(_), Some(future)) if Path::new(future) == Path::new(target) => {
             format!("Reassignment of replica {replica} is still in progress.")
         }
         (Some(_), Some(future)) => format!(
