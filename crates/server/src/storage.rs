@@ -43,7 +43,8 @@ pub(crate) async fn format(args: &StorageFormatArgs, terminal: Terminal) -> Resu
     let version = options.bootstrap.metadata_version().name();
     let formatted_dirs = format_directories(config, &options)?;
     let formatted = formatted_dirs.iter().map(|path| path.display().to_string()).collect();
-    terminal.print(&FormatOutput { formatted, metadata_version: version })?;
+    let metadata_dir = PathBuf::from(&config.dirs.metadata_log_dir);
+    terminal.print(&FormatOutput { formatted, metadata_version: version, metadata_dir })?;
     Ok(Exit::Ok)
 }
 
@@ -326,6 +327,8 @@ fn read_config(args: &StorageInfoArgs) -> Result<BrokerConfig, Failure> {
 struct FormatOutput {
     formatted: Vec<String>,
     metadata_version: &'static str,
+    #[serde(skip)]
+    metadata_dir: PathBuf,
 }
 
 impl Render for FormatOutput {
@@ -335,8 +338,9 @@ impl Render for FormatOutput {
         }
         for path in &self.formatted {
             let version = self.metadata_version;
+            let kind = if Path::new(path) == self.metadata_dir { "metadata" } else { "data" };
             text.line(format!(
-                "Formatting metadata directory {path} with metadata.version {version}."
+                "Formatting {kind} directory {path} with metadata.version {version}."
             ));
         }
     }

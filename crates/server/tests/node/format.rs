@@ -30,6 +30,18 @@ fn feature_level(features: &Value, name: &str) -> i64 {
 }
 
 #[test]
+fn additional_log_directory_is_reported_as_a_data_directory() {
+    let (mut node, file) = prepared_node(NodeOptions::default());
+    run_ok(&format_command(&file, &[]), "").unwrap();
+
+    let first = node.data_dir().display().to_string();
+    node.set_property("log.dirs", &format!("{first},{first}-2")).unwrap();
+    let output = run_ok(&format_command(&file, &["--ignore-formatted"]), "").unwrap();
+
+    assert!(output.starts_with(&format!("Formatting data directory {first}-2 ")), "{output}");
+}
+
+#[test]
 fn static_voter_is_formatted_once_and_reformatting_is_rejected() {
     let (mut node, file) = prepared_node(NodeOptions::default());
     let before = run_ottla(&["storage", "info", "-c", &file]).unwrap();
