@@ -12,13 +12,25 @@ use ottla_testkit::TempDir;
 use super::cleanup::Cleanup;
 use crate::process::capture_stdout;
 
-/// AWS gp3 at a fifth of its size, so that one producer saturates it.
-pub(super) const BYTES_PER_SECOND: f64 = 25e6;
-pub(super) const WRITES_PER_SECOND: f64 = 600.0;
-
 const CGROUPS: &str = "/sys/fs/cgroup/blkio";
 const IMAGE_DIR: &str = "/dev/shm";
 const IMAGE_BYTES: u64 = 3 << 30;
+
+/// What a volume allows per second.
+#[derive(Clone, Copy)]
+pub(super) struct Limits {
+    pub(super) bytes: f64,
+    writes: f64,
+}
+
+impl Limits {
+    const NONE: Self = Self { bytes: 0.0, writes: 0.0 };
+
+    /// A share of the baseline of AWS gp3.
+    pub(super) fn fifths_of_gp3(fifths: u32) -> Self {
+        Self { bytes: 25e6 * f64::from(fifths), writes: 600.0 * f64::from(fifths) }
+    }
+}
 
 /// Which writes the limits apply to.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -87,7 +99,7 @@ impl CappedVolume {
         }
 
         // The limits would outlast the attachment, and affect the device's next user.
-        for (file, rule) in volume.rules(0.0, 0.0)? {
+        for (file, rule) in volume.rules(Limits::NONE)? {
             volume.cleanup.defer(&format!("echo {rule} > {}", file.display()))?;
         }
 
@@ -121,24 +133,24 @@ impl CappedVolume {
     }
 
     /// Starts to limit the volume, which this process uses.
-    pub(super) fn limit(&self, pid: u32) -> Result<()> {
-        self.set_limits(BYTES_PER_SECOND, WRITES_PER_SECOND)?;
+    pub(super) fn limit(&self, pid: u32, limits: Limits) -> Result<()> {
+        self.set_limits(limits)?;
         Ok(fs::write(self.cgroup().join("cgroup.procs"), pid.to_string())?)
     }
 
     pub(super) fn remove_limits(&self) -> Result<()> {
-        self.set_limits(0.0, 0.0)
+        self.set_limits(Limits::NONE)
     }
 
-    fn set_limits(&self, bytes: f64, writes: f64) -> Result<()> {
-        for (file, rule) in self.rules(bytes, writes)? {
+    fn set_limits(&self, limits: Limits) -> Result<()> {
+        for (file, rule) in self.rules(limits)? {
             fs::write(file, rule)?;
         }
         Ok(())
     }
 
     /// The cgroup's files and their contents. The rules name the loop device, so they affect no other disk.
-    fn rules(&self, bytes: f64, writes: f64) -> Result<[(PathBuf, String); 2]> {
+    fn rules(&self, Limits { bytes, writes }: Limits) -> Result<[(PathBuf, String); 2]> {
         let number = fs::read_to_string(self.limited.attribute("dev"))?;
 
         Ok([("bps", bytes), ("iops", writes)].map(|(name, limit)| {
@@ -208,8 +220,8 @@ impl DeviceCounts {
     }
 
     /// The time that these writes would take if the limits applied to all of them.
-    pub(super) fn seconds_at_limits(self) -> f64 {
-        (self.bytes / BYTES_PER_SECOND).max(self.writes / WRITES_PER_SECOND)
+    pub(super) fn seconds_at(self, limits: Limits) -> f64 {
+        (self.bytes / limits.bytes).max(self.writes / limits.writes)
     }
 }
 
@@ -223,8 +235,9 @@ mod tests {
         let counts = counts.unwrap();
         assert_eq!(counts, DeviceCounts { bytes: 1_024_000.0, writes: 1200.0, flushes: 16.0 });
 
+        let limits = Limits::fifths_of_gp3(1);
         let seconds = [counts, DeviceCounts { bytes: 75e6, ..counts }];
-        assert_eq!(seconds.map(|it| it.seconds_at_limits().to_string()), ["2", "3"]);
+        assert_eq!(seconds.map(|it| it.seconds_at(limits).to_string()), ["2", "3"]);
         assert_eq!(DeviceCounts::parse("1 2 3 4 5 6 7 8 9 10 11"), None);
     }
 }

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use ottla_testkit::{Node, NodeOptions, NodeSet, Role, run_ottla_at};
 use serde_json::json;
 
-use super::capped_volume::{BYTES_PER_SECOND, Cap, CappedVolume};
+use super::capped_volume::{Cap, CappedVolume, Limits};
 use super::compare::Arguments;
 use super::contestant::{Broker, Contestant, KAFKA, NODE_TIMEOUT, cluster_options};
 use super::driver::Driver;
@@ -24,7 +24,8 @@ pub(super) const SCENARIOS: [&str; ALL.len()] = {
     names
 };
 
-const RECORDS: u32 = 400_000;
+/// Every size of volume takes about the same time.
+const RECORDS_PER_FIFTH: u32 = 400_000;
 const RECORD_BYTES: u32 = 1024;
 
 #[derive(Clone, Copy)]
@@ -32,6 +33,8 @@ struct Scenario {
     name: &'static str,
     title: &'static str,
     cap: Cap,
+    /// The volume's limits. One producer saturates a fifth on any machine.
+    fifths_of_gp3: u32,
     nodes: u32,
     partitions: u32,
     sync_delay: Duration,
@@ -41,12 +44,13 @@ const ONE_PARTITION: Scenario = Scenario {
     name: "1-partition",
     title: "1 partition",
     cap: Cap::Process,
+    fifths_of_gp3: 1,
     nodes: 1,
     partitions: 1,
     sync_delay: Duration::ZERO,
 };
 
-const ALL: [Scenario; 8] = [
+const ALL: [Scenario; 10] = [
     ONE_PARTITION,
     Scenario { name: "12-partitions", title: "12 partitions", partitions: 12, ..ONE_PARTITION },
     Scenario { name: "100-partitions", title: "100 partitions", partitions: 100, ..ONE_PARTITION },
@@ -83,6 +87,20 @@ const ALL: [Scenario; 8] = [
         partitions: 100,
         ..ONE_PARTITION
     },
+    Scenario {
+        name: "double-1-partition",
+        title: "50 MB/s, 1 partition",
+        fifths_of_gp3: 2,
+        ..ONE_PARTITION
+    },
+    Scenario {
+        name: "gp3-12-partitions",
+        title: "Whole device, 125 MB/s, 12 partitions",
+        cap: Cap::Device,
+        fifths_of_gp3: 5,
+        partitions: 12,
+        ..ONE_PARTITION
+    },
 ];
 
 pub(super) fn measure(arguments: &Arguments, _: &Driver, results: &mut Results) -> Result<()> {
@@ -116,24 +134,27 @@ impl Scenario {
         let volume = volumes.first().context("no nodes")?;
         let before = volume.counts()?;
 
+        let limits = Limits::fifths_of_gp3(self.fifths_of_gp3);
         for (node, volume) in cluster.nodes.iter().zip(&volumes) {
-            volume.limit(node.pid()?)?;
+            volume.limit(node.pid()?, limits)?;
         }
-        let records_per_second = java_clients::produce(&cluster, RECORDS, RECORD_BYTES)?;
+
+        let records = RECORDS_PER_FIFTH * self.fifths_of_gp3;
+        let records_per_second = java_clients::produce(&cluster, records, RECORD_BYTES)?;
 
         volumes.iter().try_for_each(CappedVolume::remove_limits)?;
         let counts = volume.counts()?.since(before);
 
-        let megabytes = f64::from(RECORDS) * f64::from(RECORD_BYTES) / 1e6;
+        let megabytes = f64::from(records) * f64::from(RECORD_BYTES) / 1e6;
         let mut add =
             |metric, value| results.add([SUITE, self.title, metric], broker.name, Some(value));
 
         // Kafka's producer finishes long before the page cache is written.
         if broker.name == KAFKA {
-            add("MB/s", megabytes / counts.seconds_at_limits());
+            add("MB/s", megabytes / counts.seconds_at(limits));
         } else {
             let rate = records_per_second * f64::from(RECORD_BYTES);
-            ensure!(rate <= BYTES_PER_SECOND, "the limits had no effect: {rate:.0} bytes/s");
+            ensure!(rate <= limits.bytes, "the limits had no effect: {rate:.0} bytes/s");
             add("MB/s", rate / 1e6);
         }
         add("bytes written per byte", counts.bytes / 1e6 / megabytes);
