@@ -721,7 +721,7 @@ areas! {
         DIRECTORY_HUNG = Definition::new("ottla_log_directory_hung", MetricType::Gauge).tags(label::Directory::NAMES),
             "1 while a write or fsync in the log directory has blocked for ottla.log.dir.hang.timeout.ms, or its metadata log for broker.session.timeout.ms, otherwise 0.";
         DIRECTORY_SATURATED = Definition::new("ottla_log_directory_saturated", MetricType::Gauge).tags(label::Directory::NAMES),
-            "1 while the log directory's disk is so busy with slow fsyncs that the broker trades latency for throughput, otherwise 0.";
+            "1 while the log directory's disk seems to limit the producers, so that the broker trades latency for throughput, otherwise 0.";
         DIRECTORY_RESERVED = Definition::new("ottla_log_directory_reserved_bytes", MetricType::Gauge).tags(label::Directory::NAMES),
             "Bytes left of the space reserved for writing metadata and checkpoints when the disk is full.";
         DIRECTORY_REJECTED = Definition::new("ottla_log_directory_rejected_appends_total", MetricType::Counter).tags(label::Directory::NAMES),

@@ -353,9 +353,9 @@ impl<S: Storage> LogDirectories<S> {
         self.dirs.iter().any(|dir| dir.handle.is_saturated())
     }
 
-    /// Like [`Self::is_any_saturated`], for one directory.
+    /// Like [`Self::is_any_saturated`], for one directory, and unaffected by the flusher's trials.
     pub fn is_path_saturated(&self, path: &str) -> bool {
-        self.dirs.iter().any(|dir| dir.path == path && dir.handle.is_saturated())
+        self.dirs.iter().any(|dir| dir.path == path && dir.handle.is_known_saturated())
     }
 
     fn dir_index_of(&self, id: DirectoryId) -> Option<usize> {

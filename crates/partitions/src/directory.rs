@@ -115,6 +115,10 @@ impl<S: Storage> DirectoryHandle<S> {
         self.flusher.is_saturated()
     }
 
+    pub(crate) fn is_known_saturated(&self) -> bool {
+        self.flusher.is_known_saturated()
+    }
+
     pub(crate) fn set_io_threads(&self, io_threads: crate::config::IoThreads) {
         self.flusher.set_io_threads(io_threads);
     }

@@ -11,7 +11,7 @@
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use ottla_log::{Journal, JournalAppend, JournalFile, PrefixSyncJob, Storage, SyncPlan};
 use ottla_metrics::Histogram;
@@ -24,6 +24,7 @@ use crate::directory::DirectoryHandle;
 mod disk_load;
 mod disk_model;
 mod journal_policy;
+mod plateau_probe;
 mod prefix_group;
 mod saturation;
 mod sync_cost;
@@ -35,7 +36,7 @@ mod throughput_history;
 mod worker;
 
 pub(crate) use disk_load::CompletedSync;
-use disk_load::DiskLoad;
+use disk_load::{DiskLoad, LoadSample};
 use disk_model::moving_average;
 pub(crate) use prefix_group::{MAX_TAIL_BYTES, PrefixOutcome};
 use sync_cost::SyncCostEstimator;
@@ -275,6 +276,12 @@ impl<S: Storage> Flusher<S> {
             && self.inner.load.lock().0.has_recent_sync(threads::now())
     }
 
+    /// Like [`Self::is_saturated`], but unaffected by the trials that test whether it is.
+    pub(crate) fn is_known_saturated(&self) -> bool {
+        let (load, _) = &*self.inner.load.lock();
+        load.has_found_limit() && load.has_recent_sync(threads::now())
+    }
+
     pub(crate) fn set_io_threads(&self, io_threads: IoThreads) {
         let _ = self.inner.io_threads.set(io_threads);
     }
@@ -323,12 +330,17 @@ impl<S: Storage> FlusherShared<S> {
 
     fn record_load(&self, sync: CompletedSync) {
         let (load, estimator) = &mut *self.load.lock();
-        let Some(sample) = load.record(sync) else { return };
+        let wall_time = || threads::wall_time().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let Some(sample) = load.record(sync, wall_time) else { return };
 
+        // A sample that begins a saturation was written twice, and would make the next cost look better.
+        let was_saturated = self.is_saturated.swap(sample.is_saturated, Ordering::Relaxed);
         if self.has_used_sync_cost.swap(false, Ordering::Relaxed) {
-            estimator.record(sample);
+            estimator.record(LoadSample {
+                is_saturated: was_saturated && sample.is_saturated,
+                ..sample
+            });
         }
-        self.is_saturated.store(sample.is_saturated, Ordering::Relaxed);
         self.sync_cost.store(estimator.cost(), Ordering::Relaxed);
     }
 

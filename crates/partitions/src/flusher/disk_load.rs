@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use super::plateau_probe::PlateauProbe;
 use super::saturation::{Measurement, Saturation};
 
 /// The shortest measurement. Volumes enforce their limits over about 100 ms.
@@ -40,6 +41,7 @@ pub(super) struct DiskLoad {
     bytes: u64,
     partitions: u64,
     saturation: Saturation,
+    probe: PlateauProbe,
 }
 
 impl DiskLoad {
@@ -47,8 +49,16 @@ impl DiskLoad {
         self.span.is_some_and(|(_, end)| now.saturating_duration_since(end) < WINDOW * 4)
     }
 
-    /// Returns the result if this sync ends the measurement.
-    pub(super) fn record(&mut self, sync: CompletedSync) -> Option<LoadSample> {
+    pub(super) fn has_found_limit(&self) -> bool {
+        self.saturation.is_saturated() || self.probe.has_found_limit()
+    }
+
+    /// Returns the result if this sync ends the measurement. Only then does it ask for the time since the Unix epoch.
+    pub(super) fn record(
+        &mut self,
+        sync: CompletedSync,
+        wall_time: impl FnOnce() -> Duration,
+    ) -> Option<LoadSample> {
         let (start, last_end) = self.span.unwrap_or((sync.start, sync.start));
         let end = sync.end.max(last_end);
 
@@ -64,16 +74,33 @@ impl DiskLoad {
             return None;
         }
 
-        let is_saturated = self.saturation.update(Measurement {
+        let measurement = Measurement {
             busy_percent: self.busy.as_micros() * 100 / elapsed.as_micros(),
             mean_sync_time: self.sync_time / self.syncs.max(1),
             mean_append_bytes: self.bytes / self.partitions.max(1),
             throughput: u128::from(self.bytes) / elapsed.as_millis(),
-        });
+        };
+        let is_saturated = self.update_saturation(measurement, wall_time());
         let sample = LoadSample { elapsed, bytes: self.bytes, is_saturated };
 
-        *self = Self { span: Some((end, end)), saturation: self.saturation, ..Self::default() };
+        let Self { saturation, probe, .. } = std::mem::take(self);
+        *self = Self { span: Some((end, end)), saturation, probe, ..Self::default() };
         Some(sample)
+    }
+
+    /// The rules and the probe take turns, so that neither mistakes the other's effect for the disk's.
+    fn update_saturation(&mut self, load: Measurement, wall_time: Duration) -> bool {
+        if !self.probe.is_active() {
+            let was_saturated = self.saturation.is_saturated();
+            let is_saturated = self.saturation.update(load);
+
+            if was_saturated || is_saturated {
+                return is_saturated;
+            }
+        }
+
+        self.probe.update(load, wall_time);
+        self.probe.writes_once()
     }
 }
 
@@ -89,7 +116,7 @@ mod tests {
         let mut samples = (0..10_000).filter_map(|index| {
             let start = origin + Duration::from_millis(index / parallel * interval);
             let end = start + Duration::from_millis(duration);
-            load.record(CompletedSync { start, end, bytes, partitions: 1 })
+            load.record(CompletedSync { start, end, bytes, partitions: 1 }, || end - origin)
         });
         std::array::from_fn(|_| samples.next().unwrap())
     }
@@ -104,6 +131,52 @@ mod tests {
         assert_eq!(states(measure(10, 4, 8, 50_000)), [false; 3], "parallel syncs count once");
         assert_eq!(states(measure(1, 1, 1, 50_000)), [false; 3], "the disk is fast");
         assert_eq!(states(measure(10, 9, 8, 1 << 20)), [false; 3], "the syncs are large");
+    }
+
+    /// Syncs of 77 kB without a pause. `micros` gives their duration, from the sample's index and whether the disk counts as
+    /// saturated. Returns for each of 200 samples whether it is saturated, and reported so.
+    fn run_backlog(micros: impl Fn(usize, bool) -> u64) -> Vec<(bool, bool)> {
+        let mut load = DiskLoad::default();
+        let origin = Instant::now();
+        let mut start = origin;
+        let mut states = Vec::new();
+
+        while states.len() < 200 {
+            let is_saturated = matches!(states.last(), Some((true, _)));
+            let end = start + Duration::from_micros(micros(states.len(), is_saturated));
+
+            let sync = CompletedSync { start, end, bytes: 77_000, partitions: 1 };
+            let sample = load.record(sync, || end - origin);
+            states.extend(sample.map(|sample| (sample.is_saturated, load.has_found_limit())));
+            start = end;
+        }
+        states
+    }
+
+    #[test]
+    fn bandwidth_limit_saturates_a_disk_with_short_or_long_syncs() {
+        const MICROS: [u64; 5] = [600, 2500, 3000, 6000, 12_000];
+
+        for (first, second) in MICROS.into_iter().flat_map(|it| MICROS.map(|second| (it, second))) {
+            let states = run_backlog(|index, is_saturated| {
+                let twice = if index < 100 { first } else { second };
+                if is_saturated { twice * 6 / 10 } else { twice }
+            });
+
+            let saturated = states.iter().filter(|(is_saturated, _)| *is_saturated).count();
+            assert!(saturated >= 175, "{first}, then {second}: {saturated}");
+        }
+    }
+
+    #[test]
+    fn trials_do_not_change_the_reported_state() {
+        let without_limit = run_backlog(|_, _| 1200);
+        assert!(without_limit.contains(&(true, false)));
+        assert!(without_limit.iter().all(|(_, is_reported)| !is_reported));
+
+        let with_limit = run_backlog(|_, is_saturated| if is_saturated { 700 } else { 1200 });
+        assert!(with_limit.contains(&(false, true)));
+        assert!(with_limit[12..].iter().all(|(_, is_reported)| *is_reported));
     }
 
     #[test]

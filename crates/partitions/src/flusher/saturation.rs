@@ -35,7 +35,7 @@ const MEASUREMENTS_FOR_REPLICAS: u8 = 10;
 const DROP_PERCENT: u128 = 50;
 
 /// From this many bytes per partition on, the cost of a sync is negligible.
-const EFFICIENT_APPEND_BYTES: u64 = 256 << 10;
+pub(super) const EFFICIENT_APPEND_BYTES: u64 = 256 << 10;
 
 /// The number of measurements to skip after a saturation that has gained nothing.
 const PAUSE: u8 = 60;
@@ -73,6 +73,10 @@ pub(super) struct Saturation {
 }
 
 impl Saturation {
+    pub(super) fn is_saturated(&self) -> bool {
+        self.phase.is_saturated()
+    }
+
     /// Returns whether the disk counts as saturated until the next measurement.
     pub(super) fn update(&mut self, load: Measurement) -> bool {
         self.history.record(load.throughput, self.phase.is_saturated(), load.is_busy());
