@@ -45,6 +45,8 @@ pub(super) struct PlateauProbe {
     recent: VecDeque<Measurement>,
     /// `None` before the first trial.
     pause: Option<Pause>,
+    /// The throughput of the last plateau that was tried.
+    tried_plateau: Option<u128>,
 }
 
 /// Throughputs are in record bytes per millisecond.
@@ -103,6 +105,7 @@ impl PlateauProbe {
             && let Some(plateau) = self.find_plateau()
         {
             self.phase = Phase::TryingOnce(Trial::new(plateau));
+            self.tried_plateau = Some(plateau);
         }
     }
 
@@ -110,14 +113,25 @@ impl PlateauProbe {
         let throughput = self.mean_of_last(PLATEAU_LEN, |load| load.throughput);
         let busy_percent = self.mean_of_last(PLATEAU_LEN, |load| load.busy_percent);
 
+        let is_close = |other: u128| {
+            other.abs_diff(throughput) * 100 <= throughput * PLATEAU_TOLERANCE_PERCENT
+        };
+
         let fits = |load: &Measurement| {
-            load.throughput.abs_diff(throughput) * 100 <= throughput * PLATEAU_TOLERANCE_PERCENT
+            is_close(load.throughput)
                 && load.mean_append_bytes > SMALL_APPEND_BYTES
                 && load.mean_append_bytes < EFFICIENT_APPEND_BYTES
         };
-        let is_plateau = self.recent.len() == PLATEAU_LEN && self.recent.iter().all(fits);
+        let fitting = self.recent.iter().filter(|load| fits(load)).count();
 
-        (is_plateau && busy_percent >= BUSY_PERCENT_MIN).then_some(throughput)
+        // A replica must join a repeated trial even if it is not busy, which only the slowest one is. One that has begun
+        // a moment earlier can also have disturbed a measurement.
+        let is_plateau = if self.tried_plateau.is_some_and(is_close) {
+            fitting >= PLATEAU_LEN - 1
+        } else {
+            fitting == PLATEAU_LEN && busy_percent >= BUSY_PERCENT_MIN
+        };
+        is_plateau.then_some(throughput)
     }
 
     fn try_once(&mut self, trial: Trial, now: Duration) {

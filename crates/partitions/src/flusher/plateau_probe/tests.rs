@@ -147,17 +147,34 @@ fn replicas_that_start_at_different_times_find_the_limit_together() {
         let mut probes: [PlateauProbe; 3] = Default::default();
 
         let step = |index| {
-            let is_fast = probes.iter().all(PlateauProbe::writes_once);
+            // The others wait for the first replica that writes twice, and are hardly busy.
+            let slowest = probes.iter().position(|probe| !probe.writes_once());
 
-            for (probe, _) in probes.iter_mut().zip(starts).filter(|(_, start)| index >= *start) {
-                probe.update(capped(is_fast), time_of(index));
+            for (replica, probe) in probes.iter_mut().enumerate() {
+                let busy_percent = if slowest.is_none_or(|it| it == replica) { 80 } else { 10 };
+                let load = Measurement { busy_percent, ..capped(slowest.is_none()) };
+
+                if index >= starts[replica] {
+                    probe.update(load, time_of(index));
+                }
             }
-            is_fast
+            slowest.is_none()
         };
         let modes = Vec::from_iter((0..HOUR).map(step));
 
-        let later = &modes[starts[2] + 1024..];
+        let later = &modes[starts[2] + 2048..];
         assert!(count_true(later) * 100 >= later.len() * 99, "{starts:?}");
+    }
+}
+
+#[test]
+fn repeated_trial_begins_on_time_after_one_disturbed_measurement() {
+    for (disturbed, is_on_time) in [(1, true), (2, false)] {
+        let modes = run(SECOND_TRIAL + 2, |index, _| {
+            load(if index + disturbed > SECOND_TRIAL { 73_000 } else { 60_000 })
+        });
+
+        assert_eq!(modes[SECOND_TRIAL + 1], is_on_time);
     }
 }
 
