@@ -487,7 +487,7 @@ impl Terminal {
         let text = self.ports.iter().fold(text.to_owned(), |text, (written, real)| {
             text.replace(&format!(":{real}"), &format!(":{written}"))
         });
-        text.replace(&self.work_dir.display().to_string(), "FOLDER")
+        text.replace(&self.work_dir.display().to_string(), "WORK_DIR")
     }
 
     /// Writes a stand-in for one of Kafka's scripts, which runs its main class with the downloaded jars.
