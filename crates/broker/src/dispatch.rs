@@ -365,12 +365,11 @@ impl Dispatcher {
 
         // Otherwise `request_percentage` would charge each request for the whole group.
         let count = u32::try_from(frames.len()).unwrap_or(u32::MAX);
-        let now = parts.node.clock.now();
-        let share = now.since(received) / count;
+        let share = parts.node.clock.now().since(received) / count;
 
         let handled = contexts.into_iter().zip(replies).zip(timers);
         let handled = handled.map(|((ctx, reply), mut timer)| {
-            timer.limit_local_time_to(share, now);
+            timer.limit_local_time_to(share);
             reply_to_handled(ctx, reply, timer)
         });
         Some(handled.collect())

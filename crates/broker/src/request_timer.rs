@@ -52,8 +52,10 @@ impl RequestTimer {
         }
     }
 
-    /// Counts only `share` of the time until `now` as the request's own. The rest was spent on others, and is queue time.
-    pub(crate) fn limit_local_time_to(&mut self, share: Duration, now: MonoTime) {
+    /// Counts only `share` of the time so far as the request's own. The rest was spent on others, and is queue time.
+    pub(crate) fn limit_local_time_to(&mut self, share: Duration) {
+        // One reading for the whole group would charge each request for the responses before its own.
+        let now = self.parts.node.clock.now();
         let share_nanos = u64::try_from(share.as_nanos()).unwrap_or(u64::MAX);
         let own_start = MonoTime::from_nanos(now.as_nanos().saturating_sub(share_nanos));
 

@@ -215,8 +215,7 @@ fn large_requests_are_not_read_back_for_the_journal() -> Result<()> {
 fn requests_that_are_handled_together_share_their_processing_time() -> Result<()> {
     const GROUPS: u32 = 5;
     const GROUP_SIZE: u32 = 30;
-    const MEDIAN: &str =
-        "kafka_network_requestmetrics_localtimems{request=\"Produce\",quantile=\"0.5\"} ";
+    const SUM: &str = "kafka_network_requestmetrics_localtimems_sum{request=\"Produce\"} ";
 
     let http = free_address()?;
     let properties = [("ottla.http.listener", http.as_str()), ("ottla.durability", "os")];
@@ -234,11 +233,10 @@ fn requests_that_are_handled_together_share_their_processing_time() -> Result<()
     let elapsed_ms = start.elapsed().as_secs_f64() * 1000.0;
 
     let metrics = http_get(&http, "/metrics")?.1;
-    let median = metrics.lines().find_map(|line| line.strip_prefix(MEDIAN));
-    let median_ms: f64 = median.context("no LocalTimeMs")?.parse()?;
+    let sum = metrics.lines().find_map(|line| line.strip_prefix(SUM));
+    let charged_ms: f64 = sum.context("no LocalTimeMs")?.parse()?;
 
-    // Half of the requests took at least the median.
-    let charged_ms = median_ms * f64::from(GROUPS * GROUP_SIZE / 2);
+    // One thread handles a connection, so no instant may be charged twice, however busy the machine is.
     ensure!(charged_ms > 0.0 && charged_ms <= elapsed_ms, "{charged_ms} of {elapsed_ms} ms");
     Ok(())
 }
