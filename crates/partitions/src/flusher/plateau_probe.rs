@@ -17,6 +17,8 @@ use super::saturation::{EFFICIENT_APPEND_BYTES, Measurement};
 /// A plateau is this many measurements whose throughputs are all close to their mean.
 const PLATEAU_LEN: usize = 8;
 const PLATEAU_TOLERANCE_PERCENT: u128 = 10;
+/// Only for a repeated trial: a replica that has begun a moment earlier can have disturbed a measurement.
+const OUTLIERS_MAX: usize = 1;
 /// The mean over a plateau. A less busy disk cannot delay the producers much.
 const BUSY_PERCENT_MIN: u128 = 30;
 /// The Java producer's default batch size. Up to it, producers may have no backlog, and most appends use the journal anyway.
@@ -45,8 +47,8 @@ pub(super) struct PlateauProbe {
     recent: VecDeque<Measurement>,
     /// `None` before the first trial.
     pause: Option<Pause>,
-    /// The throughput of the last plateau that was tried.
-    tried_plateau: Option<u128>,
+    /// The throughput of the last plateau that had a busy disk and no outlier.
+    busy_plateau: Option<u128>,
 }
 
 /// Throughputs are in record bytes per millisecond.
@@ -101,37 +103,38 @@ impl PlateauProbe {
     }
 
     fn watch(&mut self, now: Duration) {
-        if self.is_trial_due(now)
-            && let Some(plateau) = self.find_plateau()
-        {
-            self.phase = Phase::TryingOnce(Trial::new(plateau));
-            self.tried_plateau = Some(plateau);
+        if !self.is_trial_due(now) {
+            return;
+        }
+        let Some(plateau) = self.find_plateau() else { return };
+
+        let busy_percent = self.mean_of_last(PLATEAU_LEN, |load| load.busy_percent);
+        if plateau.outliers == 0 && busy_percent >= BUSY_PERCENT_MIN {
+            self.busy_plateau = Some(plateau.throughput);
+        }
+
+        // A replica must join a repeated trial even if it is not busy, which only the slowest one is.
+        if self.busy_plateau.is_some_and(|busy| is_close(busy, plateau.throughput)) {
+            self.phase = Phase::TryingOnce(Trial::new(plateau.throughput));
         }
     }
 
-    fn find_plateau(&self) -> Option<u128> {
-        let throughput = self.mean_of_last(PLATEAU_LEN, |load| load.throughput);
-        let busy_percent = self.mean_of_last(PLATEAU_LEN, |load| load.busy_percent);
-
-        let is_close = |other: u128| {
-            other.abs_diff(throughput) * 100 <= throughput * PLATEAU_TOLERANCE_PERCENT
-        };
-
-        let fits = |load: &Measurement| {
-            is_close(load.throughput)
+    fn find_plateau(&self) -> Option<Plateau> {
+        let mean = self.mean_of_last(PLATEAU_LEN, |load| load.throughput);
+        let fitting = self.recent.iter().filter(|load| {
+            is_close(load.throughput, mean)
                 && load.mean_append_bytes > SMALL_APPEND_BYTES
                 && load.mean_append_bytes < EFFICIENT_APPEND_BYTES
-        };
-        let fitting = self.recent.iter().filter(|load| fits(load)).count();
+        });
 
-        // A replica must join a repeated trial even if it is not busy, which only the slowest one is. One that has begun
-        // a moment earlier can also have disturbed a measurement.
-        let is_plateau = if self.tried_plateau.is_some_and(is_close) {
-            fitting >= PLATEAU_LEN - 1
-        } else {
-            fitting == PLATEAU_LEN && busy_percent >= BUSY_PERCENT_MIN
-        };
-        is_plateau.then_some(throughput)
+        let count = fitting.clone().count();
+        let outliers = PLATEAU_LEN - count;
+        if outliers > OUTLIERS_MAX {
+            return None;
+        }
+
+        let throughput = fitting.map(|load| load.throughput).sum::<u128>() / count as u128;
+        Some(Plateau { throughput, outliers })
     }
 
     fn try_once(&mut self, trial: Trial, now: Duration) {
@@ -149,7 +152,7 @@ impl PlateauProbe {
 
         if throughput < plateau {
             // The journal can carry this load, with a lower latency.
-            *self = Self::default();
+            *self = Self { busy_plateau: self.busy_plateau, ..Self::default() };
         } else if self.is_trial_due(now) {
             self.phase = Phase::TryingTwice { plateau, trial: Trial::new(throughput) };
         }
@@ -183,6 +186,17 @@ impl PlateauProbe {
     fn mean_of_last(&self, count: usize, value: impl Fn(&Measurement) -> u128) -> u128 {
         self.recent.iter().rev().take(count).map(value).sum::<u128>() / count as u128
     }
+}
+
+fn is_close(throughput: u128, reference: u128) -> bool {
+    throughput.abs_diff(reference) * 100 <= reference * PLATEAU_TOLERANCE_PERCENT
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Plateau {
+    /// The mean without the outliers.
+    throughput: u128,
+    outliers: usize,
 }
 
 /// The rest of the period in which a trial has ended.

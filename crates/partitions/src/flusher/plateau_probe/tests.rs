@@ -1,5 +1,7 @@
 //! The probe against models of disks and loads. Measurement `index` ends at `index / 2` seconds.
 
+use std::ops::Range;
+
 use ottla_testkit::Random;
 
 use super::*;
@@ -12,6 +14,10 @@ const SECOND_TRIAL: usize = 64;
 fn load(throughput: u128) -> Measurement {
     let mean_sync_time = Duration::from_millis(1);
     Measurement { busy_percent: 50, mean_sync_time, mean_append_bytes: 77_000, throughput }
+}
+
+fn light(throughput: u128) -> Measurement {
+    Measurement { busy_percent: 10, ..load(throughput) }
 }
 
 fn capped(writes_once: bool) -> Measurement {
@@ -122,7 +128,7 @@ fn fixed_rate_just_above_the_plateau_stays_written_once() {
 #[test]
 fn load_below_the_plateau_returns_to_the_journal_until_it_rises_again() {
     let modes = run(700, |index, writes_once| match index {
-        500..600 => Measurement { busy_percent: 10, ..load(20_000) },
+        500..600 => light(20_000),
         _ => capped(writes_once),
     });
 
@@ -141,29 +147,79 @@ fn limit_that_begins_after_failed_trials_is_found() {
     assert!(count_true(later) * 100 >= later.len() * 99);
 }
 
+/// Whether all replicas on capped volumes wrote each measurement once. During `dip`, the load is far below the limit.
+fn run_replicas(starts: [usize; 3], dip: Range<usize>) -> Vec<bool> {
+    let mut probes: [PlateauProbe; 3] = Default::default();
+
+    let step = |index| {
+        // The others wait for the first replica that writes twice, and are hardly busy.
+        let slowest = probes.iter().position(|probe| !probe.writes_once());
+
+        for (replica, probe) in probes.iter_mut().enumerate() {
+            let busy_percent = if slowest.is_none_or(|it| it == replica) { 80 } else { 10 };
+            let load = if dip.contains(&index) {
+                light(20_000)
+            } else {
+                Measurement { busy_percent, ..capped(slowest.is_none()) }
+            };
+
+            if index >= starts[replica] {
+                probe.update(load, time_of(index));
+            }
+        }
+        slowest.is_none()
+    };
+    (0..HOUR).map(step).collect()
+}
+
 #[test]
 fn replicas_that_start_at_different_times_find_the_limit_together() {
     for starts in [[0, 0, 0], [0, 5, 10], [0, 70, 300], [3, 900, 1500]] {
-        let mut probes: [PlateauProbe; 3] = Default::default();
-
-        let step = |index| {
-            // The others wait for the first replica that writes twice, and are hardly busy.
-            let slowest = probes.iter().position(|probe| !probe.writes_once());
-
-            for (replica, probe) in probes.iter_mut().enumerate() {
-                let busy_percent = if slowest.is_none_or(|it| it == replica) { 80 } else { 10 };
-                let load = Measurement { busy_percent, ..capped(slowest.is_none()) };
-
-                if index >= starts[replica] {
-                    probe.update(load, time_of(index));
-                }
-            }
-            slowest.is_none()
-        };
-        let modes = Vec::from_iter((0..HOUR).map(step));
+        let modes = run_replicas(starts, 0..0);
 
         let later = &modes[starts[2] + 2048..];
         assert!(count_true(later) * 100 >= later.len() * 99, "{starts:?}");
+    }
+}
+
+#[test]
+fn replicas_write_once_again_soon_after_a_dip() {
+    for dip in [3200..3204, 3200..3800] {
+        let modes = run_replicas([0, 5, 10], dip.clone());
+        assert!(modes[dip.start] && !modes[dip.end], "{dip:?}");
+
+        let later = &modes[dip.end + PLATEAU_LEN..][..100];
+        assert!(count_true(later) >= 95, "{dip:?}: {:?}", runs_of(false, later));
+    }
+}
+
+#[test]
+fn disk_that_is_not_busy_repeats_only_the_trial_of_its_busy_plateau() {
+    let first_trial_end = PLATEAU_LEN + TRIAL_LEN;
+
+    // One falls at once, the other by less than the tolerance between two trials.
+    for (throughputs, trials) in [([20_000, 20_000], 1), ([56_000, 52_000], 2)] {
+        let modes = run(HOUR, |index, _| match index {
+            _ if index < first_trial_end => load(60_000),
+            ..128 => light(throughputs[0]),
+            _ => light(throughputs[1]),
+        });
+
+        assert_eq!(runs_of(true, &modes).len(), trials, "{throughputs:?}");
+    }
+}
+
+#[test]
+fn disturbed_measurement_does_not_change_the_gain_that_a_trial_needs() {
+    for (disturbed, once, is_won) in [(20_000, 66_000, false), (100_000, 70_000, true)] {
+        let modes = run(SECOND_TRIAL + 10, |index, writes_once| match index {
+            SECOND_TRIAL => load(disturbed),
+            _ if index > SECOND_TRIAL && writes_once => load(once),
+            _ => load(60_000),
+        });
+
+        assert!(modes[SECOND_TRIAL + 1], "{disturbed}");
+        assert_eq!(modes[SECOND_TRIAL + 1 + TRIAL_LEN], is_won, "{disturbed}");
     }
 }
 
