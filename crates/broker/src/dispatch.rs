@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_auth::Operation;
-use ottla_codec::{DecodeError, Message, Reader, Sink, Writer};
+use ottla_codec::{DecodeError, ErrorTally, Message, Reader, Sink, Writer};
 use ottla_config::CoalescingConfig;
 use ottla_metadata_service::{
     HELLO_VERSION, INQUIRY_VERSION, PEER_API, PEER_HEADER_VERSION, RAFT_MESSAGE_VERSION,
@@ -503,20 +503,40 @@ where
 fn encode_ready_reply<R: Message>(
     ctx: &RequestContext,
     reply: Reply<R>,
-    mut timer: RequestTimer,
+    timer: RequestTimer,
 ) -> ServiceResponse {
     match reply {
         Reply::Now(response) => encode_response(ctx, response, timer),
         Reply::Nothing => {
-            timer.set_throttle_time(apply_quotas(ctx, &timer, None));
-            timer.finish(None);
+            finish_without_response(ctx, timer, None);
             ServiceResponse::Nothing
         }
-        Reply::Close(reason) => ServiceResponse::Close(reason),
+        Reply::Close(reason) => {
+            finish_without_response(ctx, timer, None);
+            ServiceResponse::Close(reason)
+        }
+        Reply::CloseWithErrors(response, reason) => {
+            // Encoding is what tallies the error codes.
+            let mut writer = Writer::default();
+            let is_tallied = response.encode(ctx.version, &mut writer).is_ok();
+
+            finish_without_response(ctx, timer, is_tallied.then(|| writer.errors()));
+            ServiceResponse::Close(reason)
+        }
         Reply::Later(_) => ServiceResponse::Close(Cow::Borrowed(
             "internal error: a deferred reply was deferred again",
         )),
     }
+}
+
+/// Charges a request that gets no response, and records its metrics.
+fn finish_without_response(
+    ctx: &RequestContext,
+    mut timer: RequestTimer,
+    errors: Option<&ErrorTally>,
+) {
+    timer.set_throttle_time(apply_quotas(ctx, &timer, None));
+    timer.finish(errors);
 }
 
 /// Charges a request to the client's quotas, and mutes the connection if they are exceeded. Writes the throttle time to

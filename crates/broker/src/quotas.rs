@@ -184,13 +184,13 @@ impl Quotas {
     }
 
     /// Charges a client for a request's processing time, and for the bytes of a Produce request. Returns the throttle
-    /// time. Requests that are `exempt` or have no response are not charged for their time.
+    /// time. Requests that are `exempt`, or get no response with a throttle time, are not charged for their time.
     pub(crate) fn charge_request(
         &self,
         ctx: &RequestContext,
         processing_time: Duration,
         exempt: bool,
-        has_response: bool,
+        has_throttle_field: bool,
         config: &QuotaConfig,
         now: MonoTime,
     ) -> Duration {
@@ -199,14 +199,14 @@ impl Quotas {
             return Duration::ZERO;
         }
         let percent = processing_time.as_secs_f64() * 100.0;
-        if exempt || !has_response {
+        if exempt || !has_throttle_field {
             self.exempt.local().lock().record(percent, &quota_window(&config.clients), now);
         }
         let produce_throttle = match ctx.api {
             ApiKey::Produce => self.charge(QuotaKind::Produce, ctx, ctx.bytes as f64, config, now),
             _ => Duration::ZERO,
         };
-        match exempt || !has_response {
+        match exempt || !has_throttle_field {
             true => produce_throttle,
             false => {
                 produce_throttle.max(self.charge(QuotaKind::Request, ctx, percent, config, now))

@@ -78,6 +78,8 @@ pub(crate) enum Reply<R> {
     Nothing,
     /// Closes the connection, for this reason.
     Close(Cow<'static, str>),
+    /// Like `Close`, instead of a response whose errors count in the metrics (a failed Produce with acks=0).
+    CloseWithErrors(R, Cow<'static, str>),
 }
 
 impl<R: Send + 'static> Reply<R> {

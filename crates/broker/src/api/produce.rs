@@ -452,7 +452,10 @@ impl ProduceState {
             // (KAFKA-1113).
             return match failed {
                 None => Reply::Nothing,
-                Some(error) => Reply::Close(format!("produce with acks=0 failed: {error}").into()),
+                Some(error) => {
+                    let reason = format!("produce with acks=0 failed: {error}");
+                    Reply::CloseWithErrors(response, reason.into())
+                }
             };
         }
 

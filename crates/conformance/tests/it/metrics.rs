@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use ottla_conformance::script::{self, ScriptRunner};
 use ottla_conformance::{Driver, WellBehavedClient, ensure_java, http_request, run_tool};
 use ottla_protocol::{
     ApiKey, DescribeGroupsRequest, DescribeGroupsResponse, HeartbeatRequest, HeartbeatResponse,
@@ -126,6 +127,28 @@ fn start_with_subscription() -> Result<(Node, String)> {
     let output = run_tool("kafka-client-metrics", &arguments, "")?;
     ensure!(output.stdout.contains("Altered client metrics config for all."), "{output:?}");
     Ok((node, address))
+}
+
+#[test]
+fn request_that_closes_its_connection_is_counted_with_its_errors() -> Result<()> {
+    const PRODUCE: &str = r#"Produce 9 {"acks": 0, "timeoutMs": 20000, "topicData": [{"name": "missing", "partitionData": [{"index": 0, "records": "batch:count=1,size=1"}, {"index": 1, "records": "batch:count=1,size=1"}]}]}"#;
+
+    let address = free_address()?;
+    let options = NodeOptions::default().with_property("ottla.http.listener", &address);
+    let node = Node::start(NodeKind::Ottla, options)?;
+
+    let response = ScriptRunner::connect(&node)?.execute(&script::parse(PRODUCE)?[0], 9)?;
+    ensure!(response.is_string(), "the connection stayed open: {response}");
+
+    let series = scrape_series(&address)?;
+    for (name, expected) in [
+        (r#"requests_total{request="Produce",version="9"}"#, 1.0),
+        (r#"errors_total{request="Produce",error="UNKNOWN_TOPIC_OR_PARTITION"}"#, 2.0),
+    ] {
+        let value = series.get(&format!("kafka_network_requestmetrics_{name}"));
+        ensure!(value == Some(&expected), "{name}: {value:?}");
+    }
+    Ok(())
 }
 
 /// Kafka Streams pushes the metrics of its threads together with those of its consumers (KIP-1076).

@@ -141,6 +141,31 @@ fn throttle_times_match_kafka() -> Result<()> {
     Ok(())
 }
 
+/// With `acks=0`, one failed partition closes the connection, although the others have been written.
+#[test]
+fn request_that_closes_its_connection_is_charged() -> Result<()> {
+    const PARTLY_FAILING: &str = r#"Produce 9 {"acks": 0, "timeoutMs": 20000, "topicData": [{"name": "q", "partitionData": [{"index": 0, "records": "batch:count=1,size=100000"}, {"index": 9, "records": "batch:count=1,size=1"}]}]}"#;
+
+    ensure_java!();
+    for kind in [NodeKind::Kafka, NodeKind::Ottla] {
+        let (_node, mut client) = QuotaClient::start(kind)?;
+        client.create_and_produce()?;
+        client.set_default_quota("producer_byte_rate", Some(1000.0))?;
+
+        let small = PRODUCE.replace("size=12000", "size=1");
+        let (closed, throttle_ms) = wait_for("the quota to take effect", TIMEOUT, || {
+            let closed = client.send(PARTLY_FAILING).ok()?;
+            let throttle_ms = client.send(&small).ok()?["throttleTimeMs"].as_f64()?;
+            (throttle_ms > 0.0).then_some((closed, throttle_ms))
+        })?;
+
+        // 100 kB take 100 s at this rate, of which 10 s are the allowance.
+        ensure!(closed.is_string(), "{kind:?}: {closed}");
+        ensure!((89_000.0..92_000.0).contains(&throttle_ms), "{kind:?}: {throttle_ms} ms");
+    }
+    Ok(())
+}
+
 #[test]
 fn java_clients_are_throttled_without_losing_records() -> Result<()> {
     ensure_java!();
