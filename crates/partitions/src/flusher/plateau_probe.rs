@@ -49,6 +49,8 @@ pub(super) struct PlateauProbe {
     pause: Option<Pause>,
     /// The throughput of the last plateau that had a busy disk and no outlier.
     busy_plateau: Option<u128>,
+    /// The throughput of the last plateau that a trial has shown to be a limit. A lower load does not replace it.
+    limit: Option<u128>,
 }
 
 /// Throughputs are in record bytes per millisecond.
@@ -114,7 +116,8 @@ impl PlateauProbe {
         }
 
         // A replica must join a repeated trial even if it is not busy, which only the slowest one is.
-        if self.busy_plateau.is_some_and(|busy| is_close(busy, plateau.throughput)) {
+        let mut known = self.busy_plateau.into_iter().chain(self.limit);
+        if known.any(|throughput| is_close(throughput, plateau.throughput)) {
             self.phase = Phase::TryingOnce(Trial::new(plateau.throughput));
         }
     }
@@ -141,6 +144,7 @@ impl PlateauProbe {
         match trial.result() {
             None => self.phase = Phase::TryingOnce(trial),
             Some(once) if once * 100 >= trial.before * GAIN_PERCENT_TO_BEGIN => {
+                self.limit = Some(trial.before);
                 self.end_trial(Phase::WritingOnce { plateau: trial.before }, PERIOD_MIN, now);
             }
             Some(_) => self.end_trial(Phase::Watching, self.longer_period(), now),
@@ -152,7 +156,7 @@ impl PlateauProbe {
 
         if throughput < plateau {
             // The journal can carry this load, with a lower latency.
-            *self = Self { busy_plateau: self.busy_plateau, ..Self::default() };
+            *self = Self { limit: self.limit, ..Self::default() };
         } else if self.is_trial_due(now) {
             self.phase = Phase::TryingTwice { plateau, trial: Trial::new(throughput) };
         }

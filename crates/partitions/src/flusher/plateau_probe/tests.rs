@@ -147,8 +147,8 @@ fn limit_that_begins_after_failed_trials_is_found() {
     assert!(count_true(later) * 100 >= later.len() * 99);
 }
 
-/// Whether all replicas on capped volumes wrote each measurement once. During `dip`, the load is far below the limit.
-fn run_replicas(starts: [usize; 3], dip: Range<usize>) -> Vec<bool> {
+/// Whether all replicas on capped volumes wrote each measurement once. During `dip`, each has `dip_load`.
+fn run_replicas(starts: [usize; 3], dip: Range<usize>, dip_load: Measurement) -> Vec<bool> {
     let mut probes: [PlateauProbe; 3] = Default::default();
 
     let step = |index| {
@@ -158,7 +158,7 @@ fn run_replicas(starts: [usize; 3], dip: Range<usize>) -> Vec<bool> {
         for (replica, probe) in probes.iter_mut().enumerate() {
             let busy_percent = if slowest.is_none_or(|it| it == replica) { 80 } else { 10 };
             let load = if dip.contains(&index) {
-                light(20_000)
+                dip_load
             } else {
                 Measurement { busy_percent, ..capped(slowest.is_none()) }
             };
@@ -175,7 +175,7 @@ fn run_replicas(starts: [usize; 3], dip: Range<usize>) -> Vec<bool> {
 #[test]
 fn replicas_that_start_at_different_times_find_the_limit_together() {
     for starts in [[0, 0, 0], [0, 5, 10], [0, 70, 300], [3, 900, 1500]] {
-        let modes = run_replicas(starts, 0..0);
+        let modes = run_replicas(starts, 0..0, load(0));
 
         let later = &modes[starts[2] + 2048..];
         assert!(count_true(later) * 100 >= later.len() * 99, "{starts:?}");
@@ -184,11 +184,17 @@ fn replicas_that_start_at_different_times_find_the_limit_together() {
 
 #[test]
 fn replicas_write_once_again_soon_after_a_dip() {
-    for dip in [3200..3204, 3200..3800] {
-        let modes = run_replicas([0, 5, 10], dip.clone());
+    // A dip with busy disks has trials of its own. They gain nothing, so a pause follows it.
+    for (dip, dip_load, delay) in [
+        (3200..3204, light(20_000), PLATEAU_LEN),
+        (3200..3800, light(20_000), PLATEAU_LEN),
+        (3200..3240, load(45_000), 64),
+        (3200..3800, load(45_000), 1024),
+    ] {
+        let modes = run_replicas([0, 5, 10], dip.clone(), dip_load);
         assert!(modes[dip.start] && !modes[dip.end], "{dip:?}");
 
-        let later = &modes[dip.end + PLATEAU_LEN..][..100];
+        let later = &modes[dip.end + delay..][..100];
         assert!(count_true(later) >= 95, "{dip:?}: {:?}", runs_of(false, later));
     }
 }
