@@ -348,8 +348,7 @@ impl Dispatcher {
             let parsed = self.read_header(session, connection, frame, received).ok()?;
             let ParsedHeader::Request(ctx, mut body) = parsed else { return None };
             let request = ProduceRequest::decode(&mut body, ctx.version).ok()?;
-            // With acks=0, an error must close the connection before the next request is handled.
-            if request.acks == 0 {
+            if api::produce::may_close_connection(&request) {
                 return None;
             }
             contexts.push(ctx);
@@ -491,12 +490,39 @@ where
     match reply {
         Reply::Later(wait) => {
             timer.end_local_time();
+            let mut request = WaitingRequest { ctx, timer: Some(timer) };
+
             Handled::later(async move {
                 let reply = wait.await;
-                encode_ready_reply(&ctx, reply, timer)
+                request.finish(reply)
             })
         }
         reply => Handled::Now(encode_ready_reply(&ctx, reply, timer)),
+    }
+}
+
+/// A request whose reply is deferred. It is dropped unfinished if its connection closes.
+struct WaitingRequest {
+    ctx: RequestContext,
+    /// `None` once the request has finished.
+    timer: Option<RequestTimer>,
+}
+
+impl WaitingRequest {
+    fn finish<R: Message>(&mut self, reply: Reply<R>) -> ServiceResponse {
+        let timer = self.timer.take().expect("a request has only one reply");
+        encode_ready_reply(&self.ctx, reply, timer)
+    }
+}
+
+impl Drop for WaitingRequest {
+    fn drop(&mut self) {
+        // The records stay in the log, so they count against the producer's quota.
+        if self.ctx.api == ApiKey::Produce
+            && let Some(timer) = self.timer.take()
+        {
+            finish_without_response(&self.ctx, timer, None);
+        }
     }
 }
 

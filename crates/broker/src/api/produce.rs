@@ -98,6 +98,16 @@ pub(crate) fn handle_pipelined(
     states.into_iter().map(|state| state.validate_then_reply(parts)).collect()
 }
 
+/// Such a request must be handled alone, so that no later one is written after it has closed the connection.
+pub(crate) fn may_close_connection(request: &ProduceRequest) -> bool {
+    request.acks == 0 || has_null_records(request)
+}
+
+fn has_null_records(request: &ProduceRequest) -> bool {
+    let mut partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
+    partitions.any(|partition| partition.records.is_none())
+}
+
 /// The thread that syncs the batches of requests that arrived together.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Syncer {
@@ -206,7 +216,6 @@ impl ProduceState {
         appends: &mut InlineVec<PendingAppend>,
     ) -> Self {
         let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or_default());
-        let mut partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
         let mut state = Self {
             request_index,
             version: ctx.version,
@@ -216,7 +225,7 @@ impl ProduceState {
             response: ProduceResponse::default(),
             pending_acks: InlineVec::new(),
             failed: None,
-            has_null_records: partitions.any(|partition| partition.records.is_none()),
+            has_null_records: has_null_records(&request),
             syncs_on_current_thread: false,
             validation: None,
             verification: None,

@@ -1,83 +1,15 @@
 //! How many fsyncs a producer's requests take. On simulated time, the duration of slow fsyncs counts them.
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use ottla_codec::{Message as _, Reader, RecordData, encode_to_bytes};
-use ottla_protocol::produce_request::{PartitionProduceData, TopicProduceData};
-use ottla_protocol::produce_response::PartitionProduceResponse;
-use ottla_protocol::{ApiKey, ProduceRequest, ProduceResponse, RequestHeader};
-use ottla_record::{BatchBuilder, Compression};
 use ottla_testkit::{Node, NodeKind, NodeOptions, files_below, free_address, http_get};
-use ottla_types::Timestamp;
+
+use crate::raw_producer::RawProducer;
 
 const REQUESTS: u32 = 200;
 const SYNC_TIME: Duration = Duration::from_millis(100);
-const SOCKET_TIMEOUT: Duration = Duration::from_secs(15);
 const FULL_BATCH_BYTES: usize = 15_000;
-const VERSION: i16 = 8;
-
-fn produce_frame(partitions: i32, value_bytes: usize) -> Result<Vec<u8>> {
-    let mut batch = BatchBuilder::new(Compression::None);
-    let now = Timestamp(i64::try_from(std::time::UNIX_EPOCH.elapsed()?.as_millis())?);
-    batch.push_pair(now, None, Some(&vec![b'x'; value_bytes]));
-
-    let records = RecordData::from(batch.build()?);
-    let partition = |index| PartitionProduceData { index, records: Some(records.clone()) };
-    let topic = TopicProduceData {
-        name: "t".into(),
-        partition_data: (0..partitions).map(partition).collect(),
-        ..Default::default()
-    };
-    let request = ProduceRequest {
-        acks: -1,
-        timeout_ms: 30_000,
-        topic_data: [topic].into(),
-        ..Default::default()
-    };
-    let header = RequestHeader {
-        request_api_key: ApiKey::Produce.key(),
-        request_api_version: VERSION,
-        ..Default::default()
-    };
-
-    let content = [encode_to_bytes(&header, 1)?, encode_to_bytes(&request, VERSION)?].concat();
-    Ok([&u32::try_from(content.len())?.to_be_bytes(), content.as_slice()].concat())
-}
-
-/// Sends one record to each partition of topic `t` with every request, and never retries.
-pub(crate) struct RawProducer {
-    stream: TcpStream,
-    frame: Vec<u8>,
-}
-
-impl RawProducer {
-    pub(crate) fn connect(broker: &str, partitions: i32, value_bytes: usize) -> Result<Self> {
-        let stream = TcpStream::connect(broker)?;
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(SOCKET_TIMEOUT))?;
-        stream.set_write_timeout(Some(SOCKET_TIMEOUT))?;
-
-        Ok(Self { stream, frame: produce_frame(partitions, value_bytes)? })
-    }
-
-    pub(crate) fn send(&mut self) -> Result<()> {
-        Ok(self.stream.write_all(&self.frame)?)
-    }
-
-    pub(crate) fn receive(&mut self) -> Result<Vec<PartitionProduceResponse>> {
-        let mut len = [0; 4];
-        self.stream.read_exact(&mut len)?;
-        let mut frame = vec![0; usize::try_from(u32::from_be_bytes(len))?];
-        self.stream.read_exact(&mut frame)?;
-
-        let response =
-            ProduceResponse::decode(&mut Reader::new(frame.split_off(4).into()), VERSION)?;
-        Ok(response.responses[0].partition_responses.to_vec())
-    }
-}
 
 /// The mean number of requests per fsync, for a producer that always has `window` requests to send.
 fn requests_per_sync(window: u32, value_bytes: usize, coalescing: &str) -> Result<f64> {

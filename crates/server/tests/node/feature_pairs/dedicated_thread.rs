@@ -11,7 +11,7 @@ use ottla_testkit::{Node, NodeKind, NodeOptions, wait_until};
 
 use super::load_faults::{Fault, inject};
 use super::{TIMEOUT, options, start_cluster, start_on_own_host, wait_for_state};
-use crate::group_commit::RawProducer;
+use crate::raw_producer::RawProducer;
 use crate::support::create_assigned_topic;
 
 const WINDOW: i64 = 5;

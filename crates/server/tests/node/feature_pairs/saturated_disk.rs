@@ -10,7 +10,7 @@ use ottla_testkit::{Node, NodeKind, files_below, free_address, http_get, wait_un
 
 use super::load_faults::{Fault, inject};
 use super::{TIMEOUT, options, start_on_own_host};
-use crate::group_commit::RawProducer;
+use crate::raw_producer::RawProducer;
 
 const PARTITIONS: i32 = 10;
 const VALUE_BYTES: usize = 30_000;
