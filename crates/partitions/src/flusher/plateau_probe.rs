@@ -49,7 +49,7 @@ pub(super) struct PlateauProbe {
     pause: Option<Pause>,
     /// The throughput of the last plateau that had a busy disk and no outlier.
     busy_plateau: Option<u128>,
-    /// The throughput of the last plateau that a trial has shown to be a limit. A lower load does not replace it.
+    /// The throughput with the journal, as of the last trial that has confirmed a limit.
     limit: Option<u128>,
 }
 
@@ -144,7 +144,8 @@ impl PlateauProbe {
         match trial.result() {
             None => self.phase = Phase::TryingOnce(trial),
             Some(once) if once * 100 >= trial.before * GAIN_PERCENT_TO_BEGIN => {
-                self.limit = Some(trial.before);
+                // The load may only have risen, so this does not replace a known limit.
+                self.limit.get_or_insert(trial.before);
                 self.end_trial(Phase::WritingOnce { plateau: trial.before }, PERIOD_MIN, now);
             }
             Some(_) => self.end_trial(Phase::Watching, self.longer_period(), now),
@@ -156,7 +157,7 @@ impl PlateauProbe {
 
         if throughput < plateau {
             // The journal can carry this load, with a lower latency.
-            *self = Self { limit: self.limit, ..Self::default() };
+            *self = Self { busy_plateau: self.busy_plateau, limit: self.limit, ..Self::default() };
         } else if self.is_trial_due(now) {
             self.phase = Phase::TryingTwice { plateau, trial: Trial::new(throughput) };
         }
@@ -166,6 +167,7 @@ impl PlateauProbe {
         match trial.result() {
             None => self.phase = Phase::TryingTwice { plateau, trial },
             Some(twice) if trial.before * 100 >= twice * GAIN_PERCENT_TO_LAST => {
+                self.limit = Some(twice);
                 self.end_trial(Phase::WritingOnce { plateau }, self.longer_period(), now);
             }
             Some(_) => self.end_trial(Phase::Watching, PERIOD_MIN, now),

@@ -147,8 +147,8 @@ fn limit_that_begins_after_failed_trials_is_found() {
     assert!(count_true(later) * 100 >= later.len() * 99);
 }
 
-/// Whether all replicas on capped volumes wrote each measurement once. During `dip`, each has `dip_load`.
-fn run_replicas(starts: [usize; 3], dip: Range<usize>, dip_load: Measurement) -> Vec<bool> {
+/// Whether all replicas on capped volumes wrote each measurement once. A dip is a time and each replica's load then.
+fn run_replicas(starts: [usize; 3], dips: &[(Range<usize>, Measurement)]) -> Vec<bool> {
     let mut probes: [PlateauProbe; 3] = Default::default();
 
     let step = |index| {
@@ -157,10 +157,9 @@ fn run_replicas(starts: [usize; 3], dip: Range<usize>, dip_load: Measurement) ->
 
         for (replica, probe) in probes.iter_mut().enumerate() {
             let busy_percent = if slowest.is_none_or(|it| it == replica) { 80 } else { 10 };
-            let load = if dip.contains(&index) {
-                dip_load
-            } else {
-                Measurement { busy_percent, ..capped(slowest.is_none()) }
+            let load = match dips.iter().find(|(time, _)| time.contains(&index)) {
+                Some((_, load)) => *load,
+                None => Measurement { busy_percent, ..capped(slowest.is_none()) },
             };
 
             if index >= starts[replica] {
@@ -175,7 +174,7 @@ fn run_replicas(starts: [usize; 3], dip: Range<usize>, dip_load: Measurement) ->
 #[test]
 fn replicas_that_start_at_different_times_find_the_limit_together() {
     for starts in [[0, 0, 0], [0, 5, 10], [0, 70, 300], [3, 900, 1500]] {
-        let modes = run_replicas(starts, 0..0, load(0));
+        let modes = run_replicas(starts, &[]);
 
         let later = &modes[starts[2] + 2048..];
         assert!(count_true(later) * 100 >= later.len() * 99, "{starts:?}");
@@ -191,11 +190,21 @@ fn replicas_write_once_again_soon_after_a_dip() {
         (3200..3240, load(45_000), 64),
         (3200..3800, load(45_000), 1024),
     ] {
-        let modes = run_replicas([0, 5, 10], dip.clone(), dip_load);
+        let modes = run_replicas([0, 5, 10], &[(dip.clone(), dip_load)]);
         assert!(modes[dip.start] && !modes[dip.end], "{dip:?}");
 
         let later = &modes[dip.end + delay..][..100];
         assert!(count_true(later) >= 95, "{dip:?}: {:?}", runs_of(false, later));
+    }
+}
+
+#[test]
+fn load_that_returns_during_a_trial_does_not_replace_the_limit() {
+    for end in 3204..3230 {
+        let dips = [(3200..end, load(45_000)), (4500..4504, light(20_000))];
+        let modes = run_replicas([0, 5, 10], &dips);
+
+        assert!(count_true(&modes[4504 + PLATEAU_LEN..][..100]) >= 95, "{end}");
     }
 }
 
