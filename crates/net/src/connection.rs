@@ -442,8 +442,17 @@ impl<S: Service> Connection<S> {
         self.closing.is_none()
             && self.output.is_empty()
             && self.slots.len() < self.shared.limits.in_flight_max
+            && !self.has_queued_close()
             && !self.is_draining(cx)
             && !self.is_throttled(cx)
+    }
+
+    /// Whether the connection will close once the earlier requests have their responses.
+    fn has_queued_close(&self) -> bool {
+        matches!(
+            self.slots.back().map(|slot| &slot.state),
+            Some(SlotState::Done(ServiceResponse::Close(_) | ServiceResponse::SendAndClose(..)))
+        )
     }
 
     fn is_throttled(&mut self, cx: &mut Context<'_>) -> bool {

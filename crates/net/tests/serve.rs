@@ -273,6 +273,22 @@ async fn service_can_close_a_connection_with_or_without_a_response() {
 }
 
 #[tokio::test]
+async fn no_request_is_handled_while_a_close_waits_for_earlier_responses() {
+    for closing in ["bad", "last"] {
+        let mut fixture = start_server(&["a"], ServerOptions::default());
+        let mut peer = fixture.connect_peer().await;
+
+        peer.send(&["wait a", closing, "now b"]).await;
+        assert_eq!(fixture.next_event().await, "wait a");
+        assert_eq!(fixture.next_event().await, closing);
+
+        fixture.open_gate("a");
+        assert_eq!(peer.read_response().await.unwrap(), "wait a");
+        assert_eq!(fixture.next_event().await, "closed");
+    }
+}
+
+#[tokio::test]
 async fn last_response_arrives_despite_unread_input() {
     let mut fixture = start_server(&[], ServerOptions::default());
     // The response is larger than the socket buffers, so part of it stays on the server until the peer reads.
