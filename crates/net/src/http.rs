@@ -530,9 +530,6 @@ impl StreamingResponse {
 
 #[cfg(test)]
 mod tests {
-    use std::io::{Read as _, Write as _};
-
-    use ottla_tls::{StoreType, TlsSettings, rustls};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpListener;
 
@@ -605,12 +602,18 @@ mod tests {
     }
 
     /// The path of a test store in the `tls` crate; every password is `secret`.
+    #[cfg(feature = "tls")]
     fn test_store_path(name: &str) -> Option<PathBuf> {
         Some(format!("{}/../tls/tests/stores/{name}", env!("CARGO_MANIFEST_DIR")).into())
     }
 
+    #[cfg(feature = "tls")]
     #[tokio::test]
     async fn https_fetch_requires_a_trusted_certificate() {
+        use std::io::{Read as _, Write as _};
+
+        use ottla_tls::{StoreType, TlsSettings, rustls};
+
         let mut server_tls = TlsSettings::default();
         (server_tls.key_store, server_tls.key_store_type) =
             (test_store_path("server.p12"), StoreType::Pkcs12);

@@ -129,7 +129,6 @@ fn resolve_path(base: &str, reference: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use ottla_tls::{ClientTls, TlsSettings};
     use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
     use tokio::net::TcpListener;
 
@@ -212,8 +211,11 @@ mod tests {
         }
     }
 
+    #[cfg(feature = "tls")]
     #[tokio::test]
     async fn only_the_original_server_gets_the_client_certificate() {
+        use ottla_tls::{ClientTls, TlsSettings};
+
         let stores = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../tls/tests/stores");
         let mut settings = TlsSettings::default();
         settings.key_store = Some(stores.join("client.p12"));
