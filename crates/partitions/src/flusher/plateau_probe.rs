@@ -49,7 +49,7 @@ pub(super) struct PlateauProbe {
     pause: Option<Pause>,
     /// The throughput of the last plateau that had a busy disk and no outlier.
     busy_plateau: Option<u128>,
-    /// The throughput with the journal, as of the last trial that has confirmed a limit.
+    /// The throughput with the journal, as of the last trial that has confirmed a limit near or above its plateau.
     limit: Option<u128>,
 }
 
@@ -167,7 +167,10 @@ impl PlateauProbe {
         match trial.result() {
             None => self.phase = Phase::TryingTwice { plateau, trial },
             Some(twice) if trial.before * 100 >= twice * GAIN_PERCENT_TO_LAST => {
-                self.limit = Some(twice);
+                // Far below the plateau, the load may only have fallen.
+                if twice >= plateau || is_close(twice, plateau) {
+                    self.limit = Some(twice);
+                }
                 self.end_trial(Phase::WritingOnce { plateau }, self.longer_period(), now);
             }
             Some(_) => self.end_trial(Phase::Watching, PERIOD_MIN, now),

@@ -209,6 +209,17 @@ fn load_that_returns_during_a_trial_does_not_replace_the_limit() {
 }
 
 #[test]
+fn dip_that_begins_during_a_trial_does_not_replace_the_limit() {
+    // The replicas try the journal again from measurement 3072 on.
+    for start in 3068..3078 {
+        let end = start + 20;
+        let modes = run_replicas([0, 5, 10], &[(start..end, load(45_000))]);
+
+        assert!(count_true(&modes[end + 64..][..100]) >= 95, "{start}");
+    }
+}
+
+#[test]
 fn disk_that_is_not_busy_repeats_only_the_trial_of_its_busy_plateau() {
     let first_trial_end = PLATEAU_LEN + TRIAL_LEN;
 
