@@ -150,6 +150,8 @@ pub(crate) struct Connection<S: Service> {
     complete_window: Option<CompleteWindow>,
     slots: VecDeque<RequestSlot>,
     output: OutputQueue,
+    /// Set as soon as a request has decided to close the connection, even if earlier ones are still pending.
+    has_queued_close: bool,
     /// Set when the connection must be closed once the output is written.
     closing: Option<String>,
     waiting_for_budget: Option<Pin<Box<dyn Future<Output = MemoryPermit> + Send>>>,
@@ -201,6 +203,7 @@ impl<S: Service> Connection<S> {
             complete_window: None,
             slots: VecDeque::new(),
             output: OutputQueue::default(),
+            has_queued_close: false,
             closing: None,
             waiting_for_budget: None,
             drain: Some(drain),
@@ -259,13 +262,8 @@ impl<S: Service> Connection<S> {
 
     /// Releases the request memory. After a rejection or a shutdown, lingers so that the peer gets the last response.
     async fn close(&mut self, close_reason: &CloseReason) {
-        // If these fail, lingering only lasts until its timeout.
-        let _ = self.set_low_watermark(1);
-        let _ = self.reset_frame_watermark();
-
+        self.discard_unhandled_requests();
         self.close_session();
-        self.waiting_for_budget = None;
-        self.reader = FrameReader::new(Arc::clone(&self.shared.pool));
         self.stream.send_close_notify();
         match (close_reason, self.drain.take()) {
             (CloseReason::Rejected(_), Some(stopping)) => {
@@ -279,6 +277,17 @@ impl<S: Service> Connection<S> {
                 _,
             ) => {}
         }
+    }
+
+    /// Drops the requests that have not reached the service, and releases their memory.
+    fn discard_unhandled_requests(&mut self) {
+        // If these fail, lingering only lasts until its timeout.
+        let _ = self.set_low_watermark(1);
+        let _ = self.reset_frame_watermark();
+
+        self.held = None;
+        self.waiting_for_budget = None;
+        self.reader = FrameReader::new(Arc::clone(&self.shared.pool));
     }
 
     /// Notifies the service, once, that the connection has closed.
@@ -326,6 +335,11 @@ impl<S: Service> Connection<S> {
 
     /// Reads if that is allowed. Requests are held only while further ones can be read.
     fn handle_requests(&mut self, cx: &mut Context<'_>) -> Result<ReadOutcome, CloseReason> {
+        if self.has_queued_close {
+            self.discard_unhandled_requests();
+            return Ok(ReadOutcome::Blocked);
+        }
+
         let is_reading = self.may_read(cx);
         if !is_reading {
             // The budget would grant memory that this connection cannot use yet.
@@ -340,7 +354,7 @@ impl<S: Service> Connection<S> {
                 let has_released = self.poll_held(cx)?;
                 Ok(if has_released { ReadOutcome::Progress } else { ReadOutcome::Blocked })
             }
-            Ok(ReadOutcome::Blocked) | Err(_) if self.held.is_some() && self.closing.is_none() => {
+            Ok(ReadOutcome::Blocked) | Err(_) if self.held.is_some() => {
                 self.release_held()?;
                 outcome.map(|_| ReadOutcome::Progress)
             }
@@ -404,6 +418,7 @@ impl<S: Service> Connection<S> {
                 && let Poll::Ready(response) =
                     self.activity.watch.run(socket, || response.as_mut().poll(cx))
             {
+                self.has_queued_close |= response.closes_connection();
                 slot.state = SlotState::Done(response);
             }
         }
@@ -415,6 +430,11 @@ impl<S: Service> Connection<S> {
             let Some(RequestSlot { state: SlotState::Done(_), .. }) = self.slots.front() else {
                 return Ok(());
             };
+            if self.is_waiting_at_in_flight_limit() {
+                // Reading resumes, so the stall timeout starts again, even if there is no response to write.
+                self.record_progress();
+            }
+
             let Some(RequestSlot { state: SlotState::Done(response), .. }) = self.slots.pop_front()
             else {
                 return Ok(());
@@ -439,20 +459,10 @@ impl<S: Service> Connection<S> {
     }
 
     fn may_read(&mut self, cx: &mut Context<'_>) -> bool {
-        self.closing.is_none()
-            && self.output.is_empty()
+        self.output.is_empty()
             && self.slots.len() < self.shared.limits.in_flight_max
-            && !self.has_queued_close()
             && !self.is_draining(cx)
             && !self.is_throttled(cx)
-    }
-
-    /// Whether the connection will close once the earlier requests have their responses.
-    fn has_queued_close(&self) -> bool {
-        matches!(
-            self.slots.back().map(|slot| &slot.state),
-            Some(SlotState::Done(ServiceResponse::Close(_) | ServiceResponse::SendAndClose(..)))
-        )
     }
 
     fn is_throttled(&mut self, cx: &mut Context<'_>) -> bool {
@@ -462,12 +472,18 @@ impl<S: Service> Connection<S> {
             let until = last.into_iter().fold(Instant::now() + time, Instant::max);
             self.throttle = Some(Box::pin(tokio::time::sleep_until(until)));
         }
-        let Some(throttle) = &mut self.throttle else { return false };
-        if throttle.as_mut().poll(cx).is_ready() {
+
+        self.end_expired_throttle(cx);
+        self.throttle.is_some()
+    }
+
+    fn end_expired_throttle(&mut self, cx: &mut Context<'_>) {
+        if let Some(throttle) = &mut self.throttle
+            && throttle.as_mut().poll(cx).is_ready()
+        {
             self.throttle = None;
             self.record_progress();
         }
-        self.throttle.is_some()
     }
 
     fn is_draining(&mut self, cx: &mut Context<'_>) -> bool {
@@ -610,13 +626,12 @@ impl<S: Service> Connection<S> {
             Handled::Later(response) => SlotState::Pending { response, needs_poll: true },
         };
         self.slots.push_back(RequestSlot { state, _memory: memory });
+        self.has_queued_close |= is_last;
         is_last
     }
 
     fn close_after_pending(&mut self, reason: String) {
-        let state = SlotState::Done(ServiceResponse::Close(reason.into()));
-        let _memory = MemoryPermit::none();
-        self.slots.push_back(RequestSlot { state, _memory });
+        self.push_slot(ServiceResponse::Close(reason.into()).into(), MemoryPermit::none());
     }
 
     /// After the peer has closed its side, makes one last attempt to write the completed responses.
@@ -630,8 +645,12 @@ impl<S: Service> Connection<S> {
     /// Checks the idle and stall timeouts. The timer is not reset on every read or write; instead, when it fires before
     /// the current deadline, it is set again.
     fn poll_timeouts(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
+        // A throttle suspends the timeouts, so it must also end while the connection is not trying to read.
+        self.end_expired_throttle(cx);
+
         loop {
             let holds_memory = self.throttle.is_none()
+                && !self.is_waiting_at_in_flight_limit()
                 && (self.reader.holds_budget() || self.waiting_for_budget.is_some());
             let limits = &self.shared.limits;
             let timeout =
@@ -679,6 +698,11 @@ impl<S: Service> Connection<S> {
             self.last_progress = now;
             self.timer.as_mut().reset(now + timeout);
         }
+    }
+
+    /// Whether only the service keeps the connection from reading, so that the peer has not stalled.
+    fn is_waiting_at_in_flight_limit(&self) -> bool {
+        self.slots.len() >= self.shared.limits.in_flight_max && self.output.is_empty()
     }
 
     /// When the incomplete frame falls below the minimum average rate; the first call starts the measurement. Every

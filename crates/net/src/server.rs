@@ -53,7 +53,8 @@ pub struct ServerOptions {
     pub connections: ConnectionLimits,
     /// `connections.max.idle.ms`.
     pub idle_max: Duration,
-    /// How long an incomplete frame may hold memory without progress before its connection is closed.
+    /// How long an incomplete frame may hold memory without progress before its connection is closed. It does not apply
+    /// while the connection is throttled, or waits for the service at [`in_flight_max`](Self::in_flight_max).
     pub stall_max: Duration,
     /// The request memory budget for all connections; may be shared by several servers.
     pub budget: MemoryBudget,

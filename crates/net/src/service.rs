@@ -51,6 +51,7 @@ pub trait Service: Send + Sync + 'static {
 
     /// Whether this frame may wait briefly for the client's other in-flight requests, so that [`Service::call_run`] gets
     /// them all. That happens only while the client keeps five requests pending, and the session [gathers](Self::gathers).
+    /// The frame is dropped if an earlier request closes the connection in the meantime.
     fn coalesces(&self, frame: &Bytes) -> bool {
         let _ = frame;
         false
@@ -133,7 +134,7 @@ impl Handled {
 
     /// Whether this is an immediate response that closes the connection, so that no further frame may be handled.
     pub fn is_last(&self) -> bool {
-        matches!(self, Self::Now(ServiceResponse::Close(_) | ServiceResponse::SendAndClose(_, _)))
+        matches!(self, Self::Now(response) if response.closes_connection())
     }
 }
 
@@ -154,6 +155,12 @@ pub enum ServiceResponse {
     Nothing,
     /// Closes the connection without a response and logs the reason: the frame was malformed, or the peer is rejected.
     Close(Cow<'static, str>),
+}
+
+impl ServiceResponse {
+    pub(crate) fn closes_connection(&self) -> bool {
+        matches!(self, Self::Close(_) | Self::SendAndClose(_, _))
+    }
 }
 
 /// A connection's properties and traffic counters.

@@ -13,13 +13,15 @@ use ottla_net::{
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 const LARGE: usize = 10_000;
 
 /// The first byte of a request that must not be held.
 const URGENT: u8 = b'!';
+/// The first byte of a request that closes the connection as soon as a later one is held in a backlog.
+const CLOSING: u8 = b'#';
 /// The size of a request that indicates a backlog.
 const FULL: usize = 40_000;
 
@@ -33,7 +35,11 @@ enum Event {
 }
 
 /// Responds with each request's first byte, after a wait that stands for an fsync.
-struct SlowService(mpsc::UnboundedSender<Event>, watch::Receiver<bool>);
+struct SlowService {
+    events: mpsc::UnboundedSender<Event>,
+    is_responding: watch::Receiver<bool>,
+    on_backlog: Arc<Notify>,
+}
 
 impl Service for SlowService {
     type Session = ();
@@ -49,14 +55,15 @@ impl Service for SlowService {
     }
 
     fn coalesces(&self, frame: &Bytes) -> bool {
-        let _ = self.0.send(Event::Offered(frame[0]));
+        let _ = self.events.send(Event::Offered(frame[0]));
         frame[0] != URGENT && frame.len() < FULL
     }
 
     fn coalesces_backlog(&self, frame: &Bytes) -> bool {
         let is_full = frame.len() >= FULL;
         if is_full {
-            let _ = self.0.send(Event::Backlog(frame[0]));
+            let _ = self.events.send(Event::Backlog(frame[0]));
+            self.on_backlog.notify_waiters();
         }
         is_full
     }
@@ -67,10 +74,18 @@ impl Service for SlowService {
         _: &Arc<ConnectionContext>,
         frames: Vec<Bytes>,
     ) -> Vec<Handled> {
-        let _ = self.0.send(Event::Handled(frames.iter().map(|frame| frame[0]).collect()));
+        let _ = self.events.send(Event::Handled(frames.iter().map(|frame| frame[0]).collect()));
 
         let respond = |frame: Bytes| {
-            let mut is_responding = self.1.clone();
+            if frame[0] == CLOSING {
+                let on_backlog = self.on_backlog.clone();
+                return Handled::later(async move {
+                    on_backlog.notified().await;
+                    ServiceResponse::Close("closed by the test".into())
+                });
+            }
+
+            let mut is_responding = self.is_responding.clone();
             Handled::later(async move {
                 tokio::task::yield_now().await;
                 let _ = is_responding.wait_for(|is_responding| *is_responding).await;
@@ -94,7 +109,11 @@ impl Client {
         let port = listener.address().port();
         let (sender, events) = mpsc::unbounded_channel();
         let is_responding = watch::Sender::new(true);
-        let service = SlowService(sender, is_responding.subscribe());
+        let service = SlowService {
+            events: sender,
+            is_responding: is_responding.subscribe(),
+            on_backlog: Arc::default(),
+        };
         let server = Server::start(vec![listener], Arc::new(service), options);
 
         let stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
@@ -261,6 +280,34 @@ async fn backlog_is_handled_if_the_client_disconnects() {
     let mut client = Client::with_backlog(ServerOptions::default()).await;
     client.stream.shutdown().await.unwrap();
     assert_eq!(client.next_call().await, b"a");
+}
+
+#[tokio::test]
+async fn backlog_is_dropped_if_an_earlier_request_decides_to_close() {
+    let options = ServerOptions::default();
+    let budget = options.budget.clone();
+    let mut client = Client::connect_to_new_server(options).await;
+    client.is_responding.send_replace(false);
+
+    for (name, len) in [(b'1', FULL), (CLOSING, 1)] {
+        client.send(&[name], len).await;
+        assert_eq!(client.next_call().await, [name]);
+    }
+    client.send(b"a", FULL).await;
+    assert_eq!(client.next_event().await, Event::Backlog(b'a'));
+
+    // Only the two requests that have been handled keep their memory.
+    let released = async {
+        while budget.used() > FULL + 1 {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, released).await.unwrap();
+
+    client.is_responding.send_replace(true);
+    client.expect_responses(b"1").await;
+    assert_eq!(client.stream.read(&mut [0]).await.unwrap(), 0);
+    assert_eq!(client.events.try_recv().ok(), None);
 }
 
 #[tokio::test]

@@ -30,6 +30,17 @@ struct ScriptedService {
     file: Arc<File>,
 }
 
+impl ScriptedService {
+    fn respond_after(&self, gate: &str, response: ServiceResponse) -> Handled {
+        let gate = self.gates.lock().unwrap().remove(gate).unwrap();
+
+        Handled::later(async move {
+            let _ = gate.await;
+            response
+        })
+    }
+}
+
 impl Service for ScriptedService {
     type Session = ();
 
@@ -44,11 +55,16 @@ impl Service for ScriptedService {
         let args: Vec<&str> = command.split(' ').collect();
         let echo = vec![Part::Bytes(id.clone()), Part::Bytes(frame.slice(4..))];
         match args[0] {
-            "wait" => {
+            "wait" => self.respond_after(args[1], ServiceResponse::Send(echo.into())),
+            "wait-for-nothing" => self.respond_after(args[1], ServiceResponse::Nothing),
+            "wait-and-close" => {
                 let gate = self.gates.lock().unwrap().remove(args[1]).unwrap();
+                let events = self.events.clone();
+
                 Handled::later(async move {
                     let _ = gate.await;
-                    ServiceResponse::Send(echo.into())
+                    let _ = events.send("closing".to_owned());
+                    ServiceResponse::Close("closed by the test script".into())
                 })
             }
             "nothing" => ServiceResponse::Nothing.into(),
@@ -152,16 +168,20 @@ impl TestServer {
 /// A client that sends test commands.
 struct Peer(TcpStream);
 
+fn encode_frames(commands: &[&str]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for command in commands {
+        let size = i32::try_from(4 + command.len()).unwrap();
+        bytes.extend_from_slice(&size.to_be_bytes());
+        bytes.extend_from_slice(b"0001");
+        bytes.extend_from_slice(command.as_bytes());
+    }
+    bytes
+}
+
 impl Peer {
     async fn send(&mut self, commands: &[&str]) {
-        let mut bytes = Vec::new();
-        for command in commands {
-            let size = i32::try_from(4 + command.len()).unwrap();
-            bytes.extend_from_slice(&size.to_be_bytes());
-            bytes.extend_from_slice(b"0001");
-            bytes.extend_from_slice(command.as_bytes());
-        }
-        self.0.write_all(&bytes).await.unwrap();
+        self.0.write_all(&encode_frames(commands)).await.unwrap();
     }
 
     async fn read_frame(&mut self) -> Option<Vec<u8>> {
@@ -284,8 +304,83 @@ async fn no_request_is_handled_while_a_close_waits_for_earlier_responses() {
 
         fixture.open_gate("a");
         assert_eq!(peer.read_response().await.unwrap(), "wait a");
+        assert_eq!(peer.read_response().await.as_deref(), (closing == "last").then_some("last"));
         assert_eq!(fixture.next_event().await, "closed");
     }
+}
+
+#[tokio::test]
+async fn no_request_is_handled_after_a_pending_one_has_decided_to_close() {
+    let mut fixture = start_server(&["a", "b"], ServerOptions::default());
+    let mut peer = fixture.connect_peer().await;
+
+    let commands = ["wait a", "wait-and-close b", "now c"];
+    peer.send(&commands).await;
+    for command in commands {
+        assert_eq!(fixture.next_event().await, command);
+    }
+
+    fixture.open_gate("b");
+    assert_eq!(fixture.next_event().await, "closing");
+    peer.send(&["now d"]).await;
+
+    // After a round trip on another connection, the server has seen that request arrive.
+    let mut other = fixture.connect_peer().await;
+    other.send(&["now e"]).await;
+    assert_eq!(other.read_response().await.unwrap(), "now e");
+    assert_eq!(fixture.next_event().await, "now e");
+
+    fixture.open_gate("a");
+    assert_eq!(peer.read_response().await.unwrap(), "wait a");
+    assert_eq!(peer.read_response().await, None);
+    assert_eq!(fixture.next_event().await, "closed");
+}
+
+const SHORT_STALL_MAX: Duration = Duration::from_millis(200);
+
+/// Sends the commands and the first byte of another frame into a wide read buffer, and returns once the stall timeout has
+/// passed.
+async fn wait_with_wide_buffer(commands: &[&str], in_flight_max: usize) -> (TestServer, Peer) {
+    let options = options(|o| (o.stall_max, o.in_flight_max) = (SHORT_STALL_MAX, in_flight_max));
+    let mut fixture = start_server(&["a"], options);
+    let mut peer = fixture.connect_peer().await;
+
+    // These requests fill the standard read buffer.
+    let filler = format!("nothing {}", "x".repeat(1000));
+    let mut bytes = encode_frames(&[&[filler.as_str(); 80], commands].concat());
+    bytes.push(0);
+
+    peer.0.write_all(&bytes).await.unwrap();
+    while fixture.next_event().await != *commands.last().unwrap() {}
+
+    // A connection that stalls later is closed later.
+    let mut stalled = fixture.connect_peer().await;
+    stalled.0.write_all(&500_000_i32.to_be_bytes()).await.unwrap();
+    assert_eq!(stalled.read_response().await, None);
+
+    (fixture, peer)
+}
+
+#[tokio::test]
+async fn stall_timeout_does_not_apply_while_the_server_waits_for_its_own_responses() {
+    for (last, in_flight_max) in [("last", 100), ("now b", 2)] {
+        let (mut fixture, mut peer) = wait_with_wide_buffer(&["wait a", last], in_flight_max).await;
+
+        fixture.open_gate("a");
+        assert_eq!(peer.read_response().await.unwrap(), "wait a");
+        assert_eq!(peer.read_response().await.unwrap(), last);
+    }
+}
+
+#[tokio::test]
+async fn stall_timeout_starts_again_when_reading_resumes() {
+    let (mut fixture, mut peer) = wait_with_wide_buffer(&["wait-for-nothing a"], 1).await;
+
+    let resumed = Instant::now();
+    fixture.open_gate("a");
+
+    assert_eq!(peer.read_response().await, None);
+    assert!(resumed.elapsed() >= SHORT_STALL_MAX);
 }
 
 #[tokio::test]
@@ -722,6 +817,21 @@ async fn throttled_client_gets_its_response_and_is_then_muted() {
     assert!(fixture.events.try_recv().is_err());
     assert_eq!(peer.read_response().await.unwrap(), "next");
     assert!(Duration::from_millis(400) <= start.elapsed());
+}
+
+#[tokio::test]
+async fn throttled_client_that_stops_reading_is_closed_after_its_throttle_time() {
+    let mut fixture = start_server(&["a"], options(|o| o.idle_max = Duration::from_millis(100)));
+    let mut peer = fixture.connect_peer().await;
+
+    let commands = ["wait a", "big 50000000", "pause 300"];
+    peer.send(&commands).await;
+    for command in commands {
+        assert_eq!(fixture.next_event().await, command);
+    }
+
+    fixture.open_gate("a");
+    assert_eq!(fixture.next_event().await, "closed");
 }
 
 #[tokio::test]

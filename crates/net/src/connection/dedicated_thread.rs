@@ -259,9 +259,7 @@ impl<S: Service> Connection<S> {
             return waited;
         }
 
-        // A closing connection never releases its held requests.
-        let held = self.held.as_ref().filter(|_| self.closing.is_none());
-        let held_deadline = held.map(|held| held.deadline() + TIMER_RESOLUTION);
+        let held_deadline = self.held.as_ref().map(|held| held.deadline() + TIMER_RESOLUTION);
         let deadline = held_deadline.map_or(deadline, |held| held.min(deadline));
         socket.wait(waker, deadline.saturating_duration_since(Instant::now()))
     }
