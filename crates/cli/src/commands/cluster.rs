@@ -261,6 +261,7 @@ struct LogDirRow {
     error: Option<String>,
     total_bytes: Option<u64>,
     usable_bytes: Option<u64>,
+    cordoned: bool,
     replicas: Vec<Replica>,
 }
 
@@ -279,7 +280,14 @@ impl TableRow for LogDirRow {
 
     fn cells(&self) -> Vec<String> {
         let used: u64 = self.replicas.iter().map(|replica| replica.size_bytes).sum();
-        let state = if self.usable_bytes == Some(0) { "full" } else { "ok" };
+        let is_full = self.usable_bytes == Some(0);
+        let state = match (is_full, self.cordoned) {
+            (false, false) => "ok",
+            (false, true) => "cordoned",
+            (true, false) => "full",
+            (true, true) => "full, cordoned",
+        };
+
         vec![
             self.broker.to_string(),
             self.path.clone(),
@@ -326,6 +334,7 @@ async fn show_log_dirs(
                 error: dir.error.map(|error| error.to_string()),
                 total_bytes: dir.total_bytes,
                 usable_bytes: dir.usable_bytes,
+                cordoned: dir.is_cordoned,
                 replicas: dir.replicas.into_iter().map(replica).collect(),
             });
         }

@@ -103,6 +103,8 @@ pub struct LogDir {
     pub total_bytes: Option<u64>,
     /// Free space on the file system, in bytes.
     pub usable_bytes: Option<u64>,
+    /// Whether the directory gets no new replicas (`cordoned.log.dirs`).
+    pub is_cordoned: bool,
     /// The replicas in this directory.
     pub replicas: Vec<LogDirReplica>,
 }
@@ -466,6 +468,7 @@ fn log_dir_from_wire(dir: &describe_log_dirs_response::DescribeLogDirsResult) ->
         error: BrokerError::check(dir.error_code, None, || format!("log directory {path}")).err(),
         total_bytes: u64::try_from(dir.total_bytes).ok(),
         usable_bytes: u64::try_from(dir.usable_bytes).ok(),
+        is_cordoned: dir.is_cordoned,
         replicas: replicas.collect(),
         path,
     }

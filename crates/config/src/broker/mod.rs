@@ -416,6 +416,7 @@ impl DirConfig {
         let unknown: Vec<&str> =
             cordoned.iter().filter(|dir| !log_dirs.contains(dir)).map(String::as_str).collect();
         r.require(unknown.is_empty(), || {
+            // As in Kafka, a client gets this error before it is authorized, so the valid directories are not listed.
             let missing = unknown.join(", ");
             format!(
                 "All entries in cordoned.log.dirs must be present in log.dirs or log.dir. \

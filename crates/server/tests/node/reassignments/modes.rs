@@ -82,6 +82,10 @@ fn drain_leaves_the_replicas_of_a_cordoned_broker_in_place() -> Result<()> {
     wait_until("the controller to see the cordon", TIMEOUT, || {
         operator.run("topic create wide -r 3 --dry-run").is_err()
     })?;
+    operator.expect("cluster log-dirs --broker 1", "cordoned", json!([true]))?;
+    operator.expect("cluster log-dirs --broker 2", "cordoned", json!([false]))?;
+    ensure!(operator.attempt("cluster log-dirs --broker 1")?.stdout.contains("cordoned"));
+
     ensure!(operator.rows("broker drain 2")?[0]["to"] == json!([1, 3]));
     cluster.stop()
 }
